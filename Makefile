@@ -131,7 +131,7 @@ deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, f
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra notify
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra dns --extra notify
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
 	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in

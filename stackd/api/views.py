@@ -368,6 +368,8 @@ class ClusterView(View, frozen=True, kw_only=True):
     last_backup: BackupView | None = None
     acme_challenge: str = ""
     acme_hook: str = ""
+    acme_dns: str = ""
+    acme_dns_secret: str = ""
     audit_days: int = 0
     acme_eab_kid: str = ""
     notify: tuple[str, ...] = ()

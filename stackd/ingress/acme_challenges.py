@@ -27,10 +27,10 @@ _VALIDITY = timedelta(days=7)
 
 def challenge_for(host: str, acme: Acme) -> str:
     """Return the ACME challenge type to use for a host name. Wildcards require dns-01, so return "" for a wildcard if the user
-    has configured no program that creates DNS records.
+    has configured neither a DNS provider nor a hook.
     """
     if host.startswith("*"):
-        return DNS_01 if acme.hook else ""
+        return DNS_01 if acme.hook or acme.dns_provider else ""
     return acme.challenge or HTTP_01
 
 

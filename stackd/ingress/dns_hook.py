@@ -9,6 +9,7 @@ import contextlib
 import os
 import signal
 import stat
+from collections.abc import Sequence
 from pathlib import Path
 
 from stackd.base.errors import StackdError
@@ -18,7 +19,7 @@ HOOK_TIMEOUT_SECONDS = 300.0
 all name servers.
 """
 
-_MAX_OUTPUT_CHARS = 200
+_MAX_OUTPUT_CHARS = 300
 
 
 class HookFailed(StackdError):
@@ -52,22 +53,26 @@ async def run(program: str, *args: str) -> None:
     """
     if problem := hook_problem(program):
         raise HookFailed(f"cannot run DNS hook {program} on the leader: {problem}")
+    await run_command(f"DNS hook {program}", (program, *args))
+
+
+async def run_command(title: str, command: Sequence[str], stdin: bytes = b"") -> None:
+    """Run a command that edits DNS records, with a timeout. Raises HookFailed, whose message calls it `title`."""
     try:
         process = await asyncio.create_subprocess_exec(
-            program,
-            *args,
-            stdin=asyncio.subprocess.DEVNULL,
+            *command,
+            stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
             start_new_session=True,
         )
     except OSError as error:
-        raise HookFailed(f"cannot run DNS hook {program} on the leader: {error.strerror}") from error
+        raise HookFailed(f"cannot run {title} on the leader: {error.strerror}") from error
     try:
         async with asyncio.timeout(HOOK_TIMEOUT_SECONDS):
-            output, _ = await process.communicate()
+            output, _ = await process.communicate(stdin)
     except TimeoutError:
-        raise HookFailed(f"DNS hook {program} timed out after {HOOK_TIMEOUT_SECONDS:.0f} s") from None
+        raise HookFailed(f"{title} timed out after {HOOK_TIMEOUT_SECONDS:.0f} s") from None
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
@@ -75,4 +80,4 @@ async def run(program: str, *args: str) -> None:
             await process.wait()
     if process.returncode:
         last_line = output.decode(errors="replace").strip().rpartition("\n")[2][:_MAX_OUTPUT_CHARS]
-        raise HookFailed(f"DNS hook {program} failed: {last_line or f'exit code {process.returncode}'}")
+        raise HookFailed(f"{title} failed: {last_line or f'exit code {process.returncode}'}")

@@ -113,6 +113,8 @@ _CHECKS = {
     "apparmor": partial(_program, "apparmor_parser"),
     "s3": _s3,
     "haproxy": partial(_program, "haproxy"),
+    "knot": partial(_program, "knotd"),
+    "keepalived": partial(_program, "keepalived"),
     "pebble": partial(_program, "pebble"),
     "ufw": partial(_program, "ufw"),
     "firewalld": partial(_program, "firewalld"),

@@ -225,6 +225,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
       for the default). `acme_roots` (PEM) are the CA roots trusted for that server.
     - `acme_eab_kid` and `acme_eab_key` (base64url) bind the ACME account to an existing account at the CA.
     - `acme_challenge` is the challenge type. For dns-01, the managers run the program `acme_hook` ("" for none) to update DNS.
+    - `acme_dns` is a DNS provider ("" for none) to use instead of a hook, with its options in the secret `acme_dns_secret`.
     - `backup_to` is the backup target for the cluster state, or "" for none.
     - `docker_settings` are stored only for Docker clients.
     - `audit_days` is the retention of the audit log.
@@ -255,6 +256,8 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     log_retention_seconds: int | None = None
     log_max_bytes: int | None = None
     ingress: IngressRequest | None = None
+    acme_dns: str | None = None
+    acme_dns_secret: str = ""
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

@@ -29,8 +29,9 @@ def format_settings(info: ClusterInfoView) -> str:
 
 
 def _acme_challenge(settings: ClusterView) -> str:
-    """Format the ACME challenge type and DNS hook, or return "" if neither is configured."""
-    how = [settings.acme_challenge, f"wildcards via {settings.acme_hook}" if settings.acme_hook else ""]
+    """Format the ACME challenge type and the DNS provider or hook, or return "" if neither is configured."""
+    editor = f"{settings.acme_dns} with the secret {settings.acme_dns_secret}" if settings.acme_dns else settings.acme_hook
+    how = [settings.acme_challenge, f"wildcards via {editor}" if editor else ""]
     return f" ({', '.join(filter(None, how))})" if any(how) else ""
 
 

@@ -530,6 +530,9 @@ class Acme(Record):
     hook: str = ""
     eab_key_id: Annotated[str, since(6)] = ""
     sealed_eab_key: Annotated[bytes, since(6)] = b""
+    dns_provider: Annotated[str, since(7)] = ""
+    dns_secret: Annotated[str, since(7)] = ""
+    """The secret with the options of `dns_provider`, which takes the place of `hook`."""
 
     def __repr__(self) -> str:
         return f"Acme({self.directory})"

@@ -22,6 +22,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.views.contained import placeholder
 from stackd.manager.volumes.backups import VolumeBackups
@@ -148,6 +149,8 @@ class StatusHandlers:
             log_retention_ns=None if (seconds := request.log_retention_seconds) is None else Duration(seconds * SECOND),
             log_max_bytes=request.log_max_bytes,
         )
+        if request.acme_dns and command.acme is not None and command.acme.email:
+            await check_dns_provider(self._view, self._sealer.open_blob, command.acme)
         await self._writer.execute(command)
         return views.cluster_view(self._view)
 

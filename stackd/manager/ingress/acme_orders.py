@@ -38,6 +38,7 @@ from stackd.ingress.acme import (
 from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
+from stackd.manager.ingress.dns_records import edit_record
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT, sealing_label
 from stackd.manager.networks.endpoints import address_of
 from stackd.security.internal_ca import is_private_name
@@ -189,7 +190,7 @@ class AcmeOrders:
             order = await self._begin(client, acme, order, challenge)
         if challenge != DNS_01:
             return await self._finish(client, order, challenge)
-        async with self._record(acme.hook, order):
+        async with self._record(acme, order):
             return await self._finish(client, order, challenge)
 
     async def _check_reachable(self, order: CertificateOrder, challenge: str) -> None:
@@ -218,12 +219,12 @@ class AcmeOrders:
         return begun
 
     @asynccontextmanager
-    async def _record(self, program: str, order: CertificateOrder) -> AsyncIterator[None]:
+    async def _record(self, acme: Acme, order: CertificateOrder) -> AsyncIterator[None]:
         """Keep the dns-01 TXT record published inside the block. Raises HookFailed, or Elsewhere if the record does not
         appear.
         """
         name, text = dns_record_name(order.host), dns_record_value(order.answer)
-        await dns_hook.run(program, "present", name, text)
+        await edit_record(self._view(), self._sealer.open_blob, acme, "present", name, text)
         is_over = True
         try:
             await self._wait_for_record(name, text)
@@ -234,7 +235,7 @@ class AcmeOrders:
         finally:
             if is_over:
                 try:
-                    await dns_hook.run(program, "cleanup", name, text)
+                    await edit_record(self._view(), self._sealer.open_blob, acme, "cleanup", name, text)
                 except dns_hook.HookFailed as error:
                     log.warning("failed to remove the ACME challenge record from DNS: name=%s error=%s", name, error.message)
 

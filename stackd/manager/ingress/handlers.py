@@ -29,6 +29,8 @@ from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT
 from stackd.util.http import tls_context
 
+DEFAULT_DNS_SECRET = "acme-dns"
+
 
 def ingress_changes(request: IngressRequest | None) -> IngressChanges | None:
     """Convert the ingress options of a `cluster update` request to the fields of the command that changes the cluster's
@@ -46,13 +48,18 @@ def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: S
 
     The ACME account key is kept as long as the ACME server stays the same.
     """
-    if request.acme_email is None and request.acme_challenge is None and request.acme_hook is None:
+    if {request.acme_email, request.acme_challenge, request.acme_hook, request.acme_dns} == {None}:
         return None
     if request.acme_email == "":
         return Acme(email="")
     found = _with_external_account(_updated_account(request, known, sealer), request, sealer)
     challenge = found.challenge if request.acme_challenge is None else request.acme_challenge
     program = found.hook if request.acme_hook is None else request.acme_hook
+    provider = found.dns_provider if request.acme_dns is None else request.acme_dns
+    secret = (request.acme_dns_secret or found.dns_secret or DEFAULT_DNS_SECRET) if provider else ""
+    if provider and program:
+        hint = "add `--acme-hook off` or `--acme-dns off`"
+        raise Refused("names.dns.bad", "cannot use both a DNS provider and a DNS hook", hint=hint)
     if challenge not in ("", *CHALLENGES):
         raise Refused(
             "names.authority.bad", f'unknown ACME challenge type "{challenge}"', hint=f"use one of: {', '.join(CHALLENGES)}"
@@ -61,13 +68,13 @@ def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: S
         raise Refused(
             "names.hook.bad", f"cannot run {program} on the leader: {reason}", hint="install the program on every manager"
         )
-    if challenge == DNS_01 and not program:
+    if challenge == DNS_01 and not (program or provider):
         raise Refused(
             "names.hook.bad",
-            "the dns-01 challenge needs a hook program that updates DNS",
-            hint="set the program with `--acme-hook`",
+            "the dns-01 challenge needs a DNS provider, or a hook program that updates DNS",
+            hint="add `--acme-dns PROVIDER` or `--acme-hook PROGRAM`",
         )
-    return msgspec.structs.replace(found, challenge=challenge, hook=program)
+    return msgspec.structs.replace(found, challenge=challenge, hook=program, dns_provider=provider, dns_secret=secret)
 
 
 def _updated_account(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme:

@@ -193,7 +193,7 @@ def _http_only_reason(view: View, route: Route, order: CertificateOrder | None) 
     if acme is None:
         return "HTTP only: run `stackd cluster update --acme-email ADDRESS` to get certificates for public names"
     if not challenge_for(route.host, acme):
-        return "HTTP only: a wildcard name needs the dns-01 challenge; run `stackd cluster update --acme-hook PROGRAM`"
+        return "HTTP only: a wildcard name needs the dns-01 challenge; run `stackd cluster update --acme-dns PROVIDER`"
     return _order_error(order) if order is not None and order.trouble else "the certificate is being ordered"
 
 

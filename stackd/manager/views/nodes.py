@@ -102,6 +102,8 @@ def cluster_view(view: View) -> ClusterView:
         acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
         acme_eab_kid=cluster.acme.eab_key_id if cluster.acme is not None else "",
         ingress=ingress_settings_view(view),
+        acme_dns=cluster.acme.dns_provider if cluster.acme is not None else "",
+        acme_dns_secret=cluster.acme.dns_secret if cluster.acme is not None else "",
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
         notify=cluster.notify,
         pushed_image_retention_seconds=cluster.pushed_image_retention_ns // SECOND,

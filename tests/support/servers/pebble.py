@@ -43,10 +43,17 @@ class PebbleServer:
 
 @contextlib.contextmanager
 def pebble_server(
-    folder: Path, address: str, default_address: str, enter: Sequence[str] = (), mac_keys: Mapping[str, str] | None = None
+    folder: Path,
+    address: str,
+    default_address: str,
+    enter: Sequence[str] = (),
+    mac_keys: Mapping[str, str] | None = None,
+    resolver: str = "",
 ) -> Iterator[PebbleServer]:
     """Run Pebble with a DNS server that resolves all names to `default_address`. With `mac_keys`, by key ID, it requires
     external account binding. As by default, it rejects a share of the valid nonces.
+
+    It queries `resolver` instead, if that is given.
 
     Authorizations are reused, as at Let's Encrypt, so a test of a challenge needs a new name. (With reuse disabled, Pebble
     still reuses one in a hundred.)
@@ -66,7 +73,7 @@ def pebble_server(
     (folder / "pebble.json").write_text(json.dumps({"pebble": {**places, **files, **binding}}))
     with (folder / "pebble.log").open("wb") as log:
         pebble = subprocess.Popen(
-            [*enter, "pebble", "-config", "pebble.json", "-dnsserver", f"{address}:53"],
+            [*enter, "pebble", "-config", "pebble.json", "-dnsserver", f"{resolver or address}:53"],
             stdout=log,
             stderr=log,
             cwd=folder,

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import struct
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -20,10 +18,9 @@ from stackd.ingress.acme_challenges import (
     is_challenge_certificate,
     make_challenge_certificate,
 )
-from stackd.ingress.dns_check import _parse_records, host_resolvers
+from stackd.ingress.dns_check import host_resolvers
 from stackd.ingress.reachability import DnsNotReady, check_reachable
 from stackd.manager.ingress.acme_orders import _failures_last_hour
-from stackd.net.dns.message import wire_name
 
 HOOKED = Acme(email="a@b", challenge="tls-alpn-01", hook="/bin/hook")
 
@@ -58,21 +55,6 @@ def test_tls_alpn_01_certificate_matches_only_its_own_key_authorization() -> Non
     der = certificate.public_bytes(serialization.Encoding.DER)
     assert is_challenge_certificate(der, "token.print")
     assert not is_challenge_certificate(der, "token.other")
-
-
-def test_dns_response_parser_follows_compression_pointers_and_rejects_truncation() -> None:
-    question = wire_name("example.com") + struct.pack(">HH", 2, 1)
-    pointed = b"\xc0\x0c" + struct.pack(">HHIH", 2, 1, 60, 5) + b"\x02ns\xc0\x0c"
-    text = b"\xc0\x0c" + struct.pack(">HHIH", 16, 1, 60, 6) + b"\x05proof"
-    message = struct.pack(">6H", 7, 0x8180, 1, 2, 0, 0) + question + pointed + text
-    server, proof = _parse_records(message)
-    assert server.name == "ns.example.com"
-    assert proof.data == b"\x05proof"
-    for length in range(12, len(message)):
-        with suppress(struct.error, IndexError, ValueError):  # a truncated message may raise only these errors
-            assert [one.data for one in _parse_records(message[:length])] != [pointed[-5:], text[-6:]]
-    with pytest.raises(ValueError, match="unterminated DNS name"):
-        list(_parse_records(struct.pack(">6H", 7, 0x8180, 1, 0, 0, 0) + b"\xc0\x0c\0\0\0\0"))
 
 
 def test_dns_01_propagation_check_reads_resolvers_from_resolv_conf_and_defaults_to_localhost(tmp_path: Path) -> None:

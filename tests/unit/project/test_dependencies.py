@@ -15,7 +15,11 @@ ROOT = Path(__file__).parents[3]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 DECLARED = {
     canonicalize_name(Requirement(line).name)
-    for line in (*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["notify"])
+    for line in (
+        *PROJECT["dependencies"],
+        *PROJECT["optional-dependencies"]["dns"],
+        *PROJECT["optional-dependencies"]["notify"],
+    )
 }
 
 LOADED_BY = {"ruamel-yaml-clib": "ruamel-yaml"}

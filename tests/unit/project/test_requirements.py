@@ -24,7 +24,7 @@ def pinned(name: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("name", "asked"),
     [
-        ("requirements.txt", [*NEEDED, *EXTRAS["notify"]]),
+        ("requirements.txt", [*NEEDED, *EXTRAS["dns"], *EXTRAS["notify"]]),
         ("requirements-dev.txt", [*NEEDED, *EXTRAS["test"], *EXTRAS["dev"]]),
         ("requirements-lowest.txt", [*NEEDED, *EXTRAS["test"]]),
     ],
@@ -43,7 +43,8 @@ def test_requirements_files_have_hashes_and_no_registry_urls() -> None:
     for path in (ROOT / "packaging").glob("requirements*.txt"):
         text = path.read_text()
         assert "://" not in text
-        assert len(pinned(path.name)) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
+        pins = re.findall(r"(?m)^[\w.-]+==", text)  # a package may have one for each Python version
+        assert len(pins) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
 
 
 def test_production_requirements_pin_the_same_versions_as_the_dev_requirements() -> None:

@@ -157,6 +157,10 @@ def info(invocation: Invocation) -> None:
     help="ACME challenge type, validated on port 80, on port 443 or in DNS respectively (default: http-01).",
 )
 @click.option(
+    "--acme-dns", metavar="PROVIDER", help="DNS provider for dns-01 and wildcard names, such as cloudflare (`off` to remove)."
+)
+@click.option("--acme-dns-secret", default="", metavar="NAME", help="Secret with that provider's options (default: acme-dns).")
+@click.option(
     "--acme-hook",
     metavar="PROGRAM",
     help="Program that updates DNS records for dns-01 and wildcard names; must exist on all managers (`off` to remove).",
@@ -182,6 +186,8 @@ def update(
     acme_eab_kid: str,
     acme_eab_key_file: IO[bytes] | None,
     acme_challenge: str | None,
+    acme_dns: str | None,
+    acme_dns_secret: str,
     acme_hook: str | None,
     backup_to: str | None,
     backup_schedule: str | None,
@@ -196,6 +202,8 @@ def update(
         raise click.UsageError("--acme-directory and --acme-roots require --acme-email")
     if (acme_eab_kid or acme_eab_key_file) and not (acme_eab_kid and acme_eab_key_file and acme_directory):
         raise click.UsageError("specify --acme-eab-kid, --acme-eab-key-file and --acme-directory together")
+    if acme_dns_secret and acme_dns in (None, "off"):
+        raise click.UsageError("--acme-dns-secret requires --acme-dns PROVIDER")
     request = ClusterRequest(
         history=history,
         audit_days=audit_days,
@@ -212,6 +220,8 @@ def update(
         if acme_eab_key_file is not None
         else "",
         acme_challenge=acme_challenge,
+        acme_dns="" if acme_dns == "off" else acme_dns,
+        acme_dns_secret=acme_dns_secret,
         acme_hook="" if acme_hook == "off" else acme_hook,
         backup_to="" if backup_to == "off" else backup_to,
         backup_schedule=backup_schedule,
@@ -229,6 +239,7 @@ def update(
         if acme_eab_kid and acme_email != "off" and settings.acme_eab_kid != acme_eab_kid:
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
+        _check_applied("--acme-dns", acme_email != "off" and request.acme_dns, settings.acme_dns)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
         _check_applied("the log options", (log_retention, log_max_size) != (None, None), settings.log_max_bytes)

@@ -133,7 +133,7 @@ def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -
     harness.cluster.settle()
     harness.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=TEST_USER))
     star, app = name_views(harness.view)
-    assert "--acme-hook PROGRAM" in star.message
+    assert "--acme-dns PROVIDER" in star.message
     assert app.message == "the certificate is being ordered"
 
     refused = CertificateOrder(

@@ -1,0 +1,44 @@
+"""Edits the TXT records of ACME dns-01 challenges through a DNS provider's API, with the library dns-lexicon.
+
+The library runs in a child process, because its requests have no timeouts. It gets the credentials on its standard input.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from importlib.util import find_spec
+
+from stackd.ingress.dns_hook import HookFailed, run_command
+
+
+def parse_options(provider: str, data: bytes) -> dict[str, str]:
+    """Read a provider's options from NAME=VALUE lines, whose values are literal. A name may also be spelled like lexicon's
+    option or environment variable. Raises HookFailed, which never quotes a line.
+    """
+    try:
+        text = data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
+    except UnicodeError:
+        raise HookFailed(f"cannot read the credentials of DNS provider {provider}: they are not UTF-8 text") from None
+    options = {}
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        if not line or line.startswith("#"):
+            continue
+        name, _, value = map(str.strip, line.removeprefix("export ").partition("="))
+        if not name or not value.strip("="):
+            raise HookFailed(f"cannot read the credentials of DNS provider {provider}: line {number} is not NAME=VALUE")
+        name = name.lower().lstrip("-").replace("-", "_").removeprefix(f"lexicon_{provider}_")
+        options[name] = value[1:-1] if value[0] == value[-1] and value[0] in "'\"" else value
+    return options
+
+
+async def run(provider: str, credentials: bytes, *arguments: str) -> None:
+    """Add or remove a record, given the arguments of a DNS hook. Without any, only check the names of the provider and its
+    options. Raises HookFailed.
+    """
+    if find_spec("lexicon") is None:
+        cause = f"dns-lexicon is not installed; run `{sys.executable} -m pip install dns-lexicon` on every manager"
+        raise HookFailed(f"cannot use DNS provider {provider}: {cause}")
+    command = sys.executable, "-I" if sys.flags.isolated else "-P", "-m", "stackd.ingress.lexicon_child"
+    request = provider, parse_options(provider, credentials), arguments
+    await run_command(f"DNS provider {provider}", command, json.dumps(request).encode())

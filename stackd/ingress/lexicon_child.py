@@ -1,0 +1,81 @@
+"""The child process of `dns_provider`. After a failure, it prints the cause in one line and exits with 1."""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+import json
+import logging
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import dns.resolver
+from lexicon._private.discovery import find_providers, load_provider_module  # the public client can't list options
+from lexicon.config import ConfigResolver
+
+_COMMON_OPTIONS = ("ttl", "zone")
+_NOT_FOR_ACME = ("auto", "localzone")
+"""Providers that would let the writer of the secret choose another provider, or a file to edit on the leader."""
+
+
+def _provider_class(name: str) -> Any:
+    known = {one: is_usable for one, is_usable in find_providers().items() if one not in _NOT_FOR_ACME}
+    if name not in known:
+        similar = ["ddns"] if name == "rfc2136" else difflib.get_close_matches(name, known, cutoff=0.3)
+        sys.exit(f"there is no such provider; similar names: {', '.join(similar) or 'none'}")
+    if not known[name]:
+        sys.exit(f"it needs more packages; run `{sys.executable} -m pip install 'dns-lexicon[{name}]'` on every manager")
+    return load_provider_module(name).Provider
+
+
+def _with_defaults(provider_class: Any, options: Mapping[str, str]) -> dict[str, Any]:
+    parser = argparse.ArgumentParser()
+    provider_class.configure_parser(parser)
+    defaults = vars(parser.parse_args([]))
+    if options.keys() - {*defaults, *_COMMON_OPTIONS}:  # a mistyped line may have a token where its name belongs
+        sys.exit(f"the secret has an unknown option; the options are {', '.join((*defaults, *_COMMON_OPTIONS))}")
+    if not options.get("ttl", "0").isdecimal():
+        sys.exit("the option ttl is not a number of seconds")
+    flags = {name: value.lower() in ("1", "true", "yes") for name, value in options.items() if defaults.get(name) is False}
+    return {**defaults, **options, **flags}
+
+
+def _edit(name: str, options: Mapping[str, str], arguments: Sequence[str]) -> None:
+    provider_class = _provider_class(name)
+    own = _with_defaults(provider_class, options)
+    if not arguments:
+        return
+    action, record, text = arguments
+    zone = options.get("zone") or dns.resolver.zone_for_name(record).to_text()
+    common = {"provider_name": name, "domain": zone.rstrip("."), "ttl": int(options.get("ttl", 0)) or None}
+    config = ConfigResolver()  # type: ignore[no-untyped-call]
+    provider = provider_class(config.with_dict({**common, name: own | common}))  # ddns reads the domain as its own
+    provider.authenticate()
+    try:
+        edit = provider.create_record if action == "present" else provider.delete_record
+        if edit(rtype="TXT", name=record, content=text) is False:
+            sys.exit(f"the provider refused to change {record}")
+    finally:
+        provider.cleanup()
+
+
+def without_credentials(message: str, options: Mapping[str, str]) -> str:
+    """Return an error in one line that viewers may see. Some providers put their token into the URL, which errors quote."""
+    for value in sorted((value for name, value in options.items() if value and name not in _COMMON_OPTIONS), key=len)[::-1]:
+        message = message.replace(value, "***")
+    return " ".join(re.sub(r"\?\S+", "", message).split())
+
+
+def main() -> None:
+    name, options, arguments = json.load(sys.stdin)
+    logging.disable()
+    try:
+        _edit(name, options, arguments)
+    except Exception as error:  # each provider raises its own
+        sys.exit(without_credentials(f"{type(error).__name__}: {error}", options))
+
+
+if __name__ == "__main__":
+    main()
