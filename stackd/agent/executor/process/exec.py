@@ -26,6 +26,10 @@ _GROUPS = Path("/sys/fs/cgroup")
 _MESSAGE_BYTES = 4096
 _CHUNK = 64 * 1024
 _END_SECONDS = 5.0
+_PIPE_MAX_BYTES = 1 << 20
+
+LINGER_SECONDS = 2.0
+"""Time for which background processes may still write after their command has exited, as on Docker."""
 
 
 class ProcessExecSession:
@@ -37,6 +41,7 @@ class ProcessExecSession:
         self._outputs: list[tuple[str, asyncio.StreamReader, asyncio.BaseTransport]] = []
         self._input: asyncio.StreamWriter | None = None
         self._terminal = -1
+        self._exit_code: int | None = None
 
     @classmethod
     async def begin(cls, pid: int, plan: MonitorPlan, rows: int, columns: int) -> ProcessExecSession:
@@ -111,6 +116,7 @@ class ProcessExecSession:
                 await queue.put((stream, data))
 
         reading = [asyncio.create_task(read(stream, source), name="output") for stream, source, _ in self._outputs]
+        watching = asyncio.create_task(self._end_output_after_exit(), name="exit")
         try:
             left = len(reading)
             while left:
@@ -120,8 +126,21 @@ class ProcessExecSession:
                 else:
                     left -= 1
         finally:
-            for task in reading:
+            for task in (*reading, watching):
                 task.cancel()
+            await asyncio.wait([watching])  # the control socket can have only one reader
+
+    async def _end_output_after_exit(self) -> None:
+        """Close the streams that background processes keep open, after reading what a slow client hasn't received yet."""
+        await self.ended()
+        await asyncio.sleep(LINGER_SECONDS)
+        for _, reader, transport in self._outputs:
+            left, pipe = _PIPE_MAX_BYTES, transport.get_extra_info("pipe")
+            with contextlib.suppress(OSError):
+                while not transport.is_closing() and (data := os.read(pipe.fileno(), left)):
+                    reader.feed_data(data)
+                    left -= len(data)
+            transport.close()
 
     async def write(self, data: bytes) -> None:
         if self._input is None:
@@ -140,8 +159,10 @@ class ProcessExecSession:
             fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     async def ended(self) -> int:
-        keyword, _, code = (await self._receive_message())[0].partition(" ")
-        return int(code) if keyword == "exited" else 137
+        if self._exit_code is None:
+            keyword, _, code = (await self._receive_message())[0].partition(" ")
+            self._exit_code = int(code) if keyword == "exited" else 137
+        return self._exit_code
 
     async def close(self) -> None:
         """End the exec'd command and close its streams. Closing the control socket makes the helper process terminate the

@@ -53,6 +53,23 @@ def test_exec_command_uses_the_environment_and_working_directory_of_the_task(tmp
     assert run_exec(a_task(tmp_path), command) == ([("stdout", f"1 {tmp_path}/home\n".encode())], 3)
 
 
+def test_exec_ends_with_its_command_and_a_slow_client_gets_all_output(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("stackd.agent.executor.process.exec.LINGER_SECONDS", 0)
+    script = "exec 3<&0; cat <&3 & head -c 600000 /dev/zero; exit 3"  # cat keeps stdout open until the session is closed
+
+    async def main():
+        running, size = await a_task(tmp_path).run(ExecCommand(argv=("/bin/sh", "-c", script))), 0
+        try:
+            async for _, data in running.output():
+                size += len(data)
+                await asyncio.sleep(0.02)
+            return size, await running.ended()
+        finally:
+            await running.close()
+
+    assert asyncio.run(asyncio.wait_for(main(), 60)) == (600_000, 3)
+
+
 def test_exec_of_a_missing_program_fails_with_exit_code_127(tmp_path: Path) -> None:
     with pytest.raises(CommandFailed) as failed:
         run_exec(a_task(tmp_path), ExecCommand(argv=("no-such-program",)))
