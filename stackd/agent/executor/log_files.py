@@ -7,8 +7,10 @@ from __future__ import annotations
 import enum
 import os
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import BinaryIO
 
 
 class LogFormat(enum.StrEnum):
@@ -38,3 +40,20 @@ class LogFiles:
             return []
         numbered = sorted((int(found[1] or 0), name) for name in names if (found := pattern.fullmatch(name)))
         return [self.path.with_name(name) for _, name in numbered]
+
+    def open_newest_first(self) -> Iterator[BinaryIO]:
+        """Open each file of a log that may be rotated meanwhile. The caller closes them.
+
+        Rotation only raises a file's number, so counting upwards misses no file, unlike a listing of the directory. A file may
+        come more than once; its last place is the right one.
+        """
+        number, end = 0, len(self.newest_first()) + 1
+        while number <= end:
+            try:
+                file = (self.path.with_name(f"{self.path.name}.{number}") if number else self.path).open("rb")
+            except FileNotFoundError:
+                pass  # a rotation in progress leaves one gap
+            else:
+                end = max(end, number + 2)
+                yield file
+            number += 1

@@ -79,14 +79,11 @@ def _opened(files: LogFiles, since: int) -> Iterator[list[_OpenFile]]:
     """Open the rotated files of a log that were modified since a given time, and yield them oldest first."""
     by_inode: dict[int, _OpenFile] = {}  # a rotation meanwhile shows a file under two names
     with ExitStack() as closing:
-        for path in files.newest_first():
-            try:
-                file = closing.enter_context(path.open("rb"))
-            except FileNotFoundError:
-                continue
+        for file in map(closing.enter_context, files.open_newest_first()):
             stat = os.fstat(file.fileno())
             if stat.st_mtime_ns + _MTIME_LAG >= since:
-                by_inode.setdefault(stat.st_ino, (file, stat.st_size))
+                by_inode.pop(stat.st_ino, None)
+                by_inode[stat.st_ino] = file, stat.st_size
         yield list(reversed(by_inode.values()))
 
 

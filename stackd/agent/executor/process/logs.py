@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
-import re
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
+from typing import BinaryIO
 
+from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.api.agent.messages import LogLine
 from stackd.base.time import Instant
@@ -70,59 +71,40 @@ class _RotatingLogReader:
     """Incremental reader of the rotated log files, from `log.N` down to `log`."""
 
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._file = -1
+        self._files = LogFiles(directory / "log", LogFormat.LINES)
+        self._file: BinaryIO | None = None
+        self._following: BinaryIO | None = None
         self._rest = b""
 
     def blocks(self, since: Instant) -> Iterator[list[LogLine]]:
         """Yield blocks of the complete lines written since the previous call."""
         while True:
-            following = self._next_file()  # check first: a file with a successor is complete
-            if self._file >= 0:
-                yield from self._read(since)
-            if following is None:
+            self._open_following()  # first, because a file with a successor is complete
+            while self._file is not None and (data := self._file.read(_READ_BYTES)):
+                *whole, self._rest = (self._rest + data).split(b"\n")
+                yield [line for text in whole if (line := _parse(text)) is not None and line.at >= since]
+            if self._following is None:
                 return
-            self._open(following)
+            _close(self._file)
+            self._file, self._following, self._rest = self._following, None, b""
 
     def close(self) -> None:
-        if self._file >= 0:
-            os.close(self._file)
+        _close(self._file)
+        _close(self._following)
 
-    def _read(self, since: Instant) -> Iterator[list[LogLine]]:
-        while data := os.read(self._file, _READ_BYTES):
-            *whole, self._rest = (self._rest + data).split(b"\n")
-            yield [line for text in whole if (line := _parse(text)) is not None and line.at >= since]
-
-    def _next_file(self) -> Path | None:
-        """Return the log file after the open file, or None if the open file is the newest.
-
-        Rotation renames files, so the open file is identified by inode. If it has been deleted, return the oldest file.
-        """
-        files = self._files()
-        here = os.fstat(self._file).st_ino if self._file >= 0 else -1
-        positions = [number for number, path in enumerate(files) if _inode(path) == here]
-        remaining = files[positions[0] + 1 :] if positions else files
-        return remaining[0] if remaining else None
-
-    def _open(self, path: Path) -> None:
-        try:
-            descriptor = os.open(path, os.O_RDONLY)
-        except FileNotFoundError:
-            return  # just rotated; the caller retries
-        self.close()
-        self._file, self._rest = descriptor, b""
-
-    def _files(self) -> list[Path]:
-        """Return the log files, oldest first."""
-        found = [path for path in self._directory.glob("log*") if re.fullmatch(r"log(\.\d+)?", path.name)]
-        return sorted(found, key=lambda path: -int(path.suffix[1:] or 0))
+    def _open_following(self) -> None:
+        """Open the file after the current one, if there is one, or the oldest file if the current one has been deleted."""
+        for file in self._files.open_newest_first():
+            if self._file is not None and os.path.sameopenfile(file.fileno(), self._file.fileno()):
+                file.close()
+                return
+            _close(self._following)
+            self._following = file
 
 
-def _inode(path: Path) -> int:
-    try:
-        return path.stat().st_ino
-    except FileNotFoundError:
-        return 0
+def _close(file: BinaryIO | None) -> None:
+    if file is not None:
+        file.close()
 
 
 def _parse(text: bytes) -> LogLine | None:
