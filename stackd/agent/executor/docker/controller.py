@@ -381,7 +381,7 @@ class DockerController:
         with translate_errors("agent.docker.logs"):
             stream = await asyncio.wrap_future(self._engine.open_logs(container.id, follow=follow, tail=tail, since=since))
         frames = terminal_frames if self._context.spec.container.tty else parse_frames
-        async with contextlib.aclosing(read_blocks(self._engine, stream, frames)) as blocks:
+        async with contextlib.aclosing(read_blocks(self._engine, stream, frames, follow=follow)) as blocks:
             async for block in blocks:
                 yield block
 

@@ -21,15 +21,31 @@ STREAMS = {1: "stdout", 2: "stderr"}
 
 
 async def read_blocks(
-    engine: DockerEngine, stream: LogStream, frames: Callable[[Iterable[bytes]], Iterator[list[Frame]]]
+    engine: DockerEngine, stream: LogStream, frames: Callable[[Iterable[bytes]], Iterator[list[Frame]]], *, follow: bool
 ) -> AsyncGenerator[list[LogLine], None]:
     """Yield batches of log lines until the stream ends or the generator is closed."""
-    blocks = parse_lines(frames(stream.chunks()))
+    received = frames(stream.chunks())
+    blocks = parse_lines(without_repeats(received) if follow else received)
     try:
         while (block := await asyncio.wrap_future(engine.run(lambda: next(blocks, None)))) is not None:
             yield block
     finally:
         stream.close()
+
+
+def without_repeats(blocks: Iterable[list[Frame]]) -> Iterator[list[Frame]]:
+    """Drop the second copy of a line, which Docker 20.10 sends to a follower at a rotation.
+
+    The copy has the same time. That proves nothing for a part of a long line, or if the log driver keeps only microseconds.
+    """
+    previous: Frame | None = None
+    for frames in blocks:
+        kept = []
+        for frame in frames:
+            if frame != previous or not frame[1].endswith(b"\n") or frame[1].partition(b" ")[0].endswith(b"000Z"):
+                kept.append(frame)
+            previous = frame
+        yield kept
 
 
 def parse_lines(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:

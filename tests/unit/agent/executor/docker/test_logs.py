@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.agent.executor.docker.engine.log_frames import FRAME_BYTES, ChunkedDecoder, Frame, parse_frames, terminal_frames
-from stackd.agent.executor.docker.engine.logs import parse_lines
+from stackd.agent.executor.docker.engine.logs import parse_lines, without_repeats
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 
 FIRST = b"1970-01-01T00:00:01.000000000Z "
@@ -60,3 +60,10 @@ def test_log_of_a_tty_container_is_split_into_lines(size: int) -> None:
     pieces = [shown[at : at + size] for at in range(0, len(shown), size)]
     frames = [frame for block in terminal_frames(pieces) for frame in block]
     assert texts(*frames) == [b"one", full + b"rest", b"prompt> "]
+
+
+def test_line_that_the_engine_sends_twice_is_dropped_but_not_one_that_the_task_wrote_twice() -> None:
+    first, second = ((1, b"1970-01-01T00:00:01.00000000%dZ y\n" % number) for number in (1, 2))
+    assert list(without_repeats([[first], [first, second]])) == [[first], [second]]
+    for frame in ((1, FIRST + b"y\n"), (1, first[1].rstrip())):
+        assert list(without_repeats([[frame, frame]])) == [[frame, frame]]
