@@ -369,6 +369,9 @@ class DockerController:
         return adopted is not None and adopted.released
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+        spec = self._context.spec
+        if spec.container.attached and spec.log is not None and spec.log.name == "none":
+            return  # a command in a pipe has no log, which Docker would report as an error in its stack's logs
         if tail > 0 and not since and (lines := await self._log_after_exit()) is not None:
             if lines:
                 yield lines[-tail:]

@@ -66,7 +66,7 @@ def _image_hint() -> str:
         "stackd run --stop shop_report",
     ),
 )
-@click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command.")
+@click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command. Without -t, keep no log of its output.")
 @click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY.")
 @click.option(
     "-d", "--detach", is_flag=True, help="Start the job or command in the background, and print its name for `stackd logs`."

@@ -36,6 +36,7 @@ from stackd.spec.stack import (
     ContainerSpec,
     EndpointMode,
     Healthcheck,
+    LogDriver,
     MountType,
     Placement,
     Resources,
@@ -134,6 +135,7 @@ def _one_off_spec(view: View, origin: Service, given: StartOneOff) -> TaskSpec:
     addresses, health check, restarts, and reserved CPU and memory.
     """
     spec = existing_spec(view, origin.spec)
+    is_piped = given.interactive and not given.terminal  # its output is data, such as a database dump
     runs_image = chosen_executor(origin, spec) == CONTAINER  # a command must not turn it into a process of the host
     return replace(
         spec,
@@ -141,6 +143,7 @@ def _one_off_spec(view: View, origin: Service, given: StartOneOff) -> TaskSpec:
         reservations=Resources(generic=spec.reservations.generic),
         restart=RestartPolicy(condition=RestartCondition.NONE),
         placement=Placement(constraints=(*spec.placement.constraints, *_node_constraint(view, origin, spec))),
+        log=LogDriver(name="none") if is_piped else spec.log,
         ports=(),
         networks=tuple(replace(network, aliases=(), addresses=()) for network in spec.networks),
         executor=CONTAINER if runs_image else spec.executor,
