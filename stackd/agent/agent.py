@@ -63,6 +63,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.ingress.desired_state import NodeIngress
 from stackd.net.desired_state import NodeNetworks
@@ -334,6 +335,7 @@ class Agent:
             remark=self._describer.warning,
             at=self._clock.now(),
             volumes=volumes,
+            running=tuple(status.id for status in tasks.statuses().values() if status.state is TaskState.RUNNING),
         )
         await stream.send(hello)
         try:

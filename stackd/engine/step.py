@@ -46,6 +46,7 @@ from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.rollout import count_failures
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stability import schedule_stability_check
+from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.updater import follow_placements, suspend_update, update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
@@ -111,6 +112,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("doorways", partial(reconcile_proxy_endpoints, draft, dirty))
     run_stage("assign", partial(assign, draft, dirty, guard))
     run_stage("placements", partial(follow_placements, draft))
+    run_stage("stranded", partial(review_stranded, draft, dirty))
     run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))

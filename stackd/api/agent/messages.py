@@ -93,7 +93,7 @@ class Hello(Record, tag="hello"):
 
     `certificate` is the node's current certificate, if any. `trouble` is an error that stops the node from working, `remark` is
     a warning that doesn't, and `at` is the time on the node's clock. `volumes` are those on its disk, or None if it says
-    nothing about them. `Heartbeat` has the same fields.
+    nothing about them. `Heartbeat` has the same fields, except for `running`, which lists the node's running tasks.
     """
 
     node_id: NodeId
@@ -104,6 +104,7 @@ class Hello(Record, tag="hello"):
     remark: str = ""
     at: Instant = Instant(0)
     volumes: tuple[FoundCopy, ...] | None = None
+    running: tuple[TaskId, ...] = ()
 
 
 class TaskReports(Record, tag="reports"):

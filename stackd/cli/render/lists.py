@@ -127,7 +127,7 @@ def task_table(
 
 
 def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Instant, no_trunc: bool) -> tuple[str, ...]:
-    error = task.error or (task.message if task.state == "pending" else "")
+    error = task.error or (task.message if task.state in ("pending", "unknown") else "")
     failures = (
         f" ({count(task.failures, 'failure')} before)" if task.failures and task.desired_state not in _STOPPED_STATES else ""
     )

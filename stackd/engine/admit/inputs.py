@@ -425,6 +425,7 @@ class RegisterNode(Record):
     """Report that an agent opened a session or updated its node description. An unknown node is created if `node` is set.
 
     `trouble` is the condition that prevents the node from running tasks, or None. `remark` is a warning about a working node.
+    `running` has the tasks that run on the node when it opens a session.
     """
 
     id: NodeId
@@ -435,6 +436,7 @@ class RegisterNode(Record):
     version: str = ""
     trouble: NodeCondition | None = None
     remark: str = ""
+    running: tuple[TaskId, ...] = ()
 
 
 class ReportNode(Record):

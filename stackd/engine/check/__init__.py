@@ -136,7 +136,7 @@ def _check_monotonic(old: View, new: View) -> Iterator[str]:
         after = new.tasks.get(before.id)
         if after is None:
             continue
-        if after.desired < before.desired:
+        if after.desired < before.desired and before.stranded is None:
             yield f"the desired state of task {before.id} fell from {before.desired.word} to {after.desired.word}"
         if before.node_id and after.node_id != before.node_id:
             yield f"task {before.id} moved from node {before.node_id} to {after.node_id}"

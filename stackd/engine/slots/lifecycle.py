@@ -36,10 +36,11 @@ from stackd.engine.slots.slots import (
     is_unplaceable,
     task_eviction_reason,
 )
+from stackd.engine.slots.stranded import may_strand
 from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, Availability, StartGate
 from stackd.spec.stack import ServiceMode
 
@@ -121,7 +122,7 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
                 "task.moved", task_name(service, task), f"moving the task to another node: {reason}", stack=service.stack
             )
             continue
-        slots.change(task, is_displaced=leaving.is_displaced)
+        slots.change(task, is_displaced=leaving.is_displaced, stranded=Stranded.IDLE if may_strand(draft, task) else None)
         if service.settings.mode in GLOBAL_MODES:
             slots.stop(task, reason)
         else:

@@ -6,17 +6,21 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.base.time import DAY, Duration, after
+from stackd.base.time import DAY, Duration, Instant, after
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.state.dirty import DEADLINE
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import NodeState
 
 ORPHANED_AFTER = Duration(DAY)
 """Time for which a node may be down before its tasks are orphaned, as in SwarmKit."""
+
+
+def orphaned_at(node: NodeStatus) -> Instant:
+    return after(node.at, ORPHANED_AFTER)
 
 
 def orphan_lost(slots: SlotSet) -> None:
@@ -25,10 +29,12 @@ def orphan_lost(slots: SlotSet) -> None:
     """
     draft = slots.draft
     for task, node in list(_lost_tasks(slots)):
-        due = after(node.at, ORPHANED_AFTER)
+        due = orphaned_at(node)
         if due > draft.now:
             draft.wake(due, slots.service.id)
             continue
+        if task.stranded is Stranded.SERVING:
+            continue  # it would lose its addresses
         orphaned = msgspec.structs.replace(
             draft.status_of(task.id),
             state=TaskState.ORPHANED,

@@ -16,7 +16,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.data_history import (
     record_decision,
@@ -37,6 +37,7 @@ from stackd.engine.state.volume_copies import (
     as_next_generation,
     blank_copy,
     copy_on,
+    find_dispute,
     identity_of,
     is_gone,
     is_stale,
@@ -92,6 +93,14 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
         if other.slot and other.service != holder.service and (other.slot == holder.slot or not is_template)
     ]
     return min(shared, key=lambda one: one[:2])[2] if shared else None
+
+
+def has_own_data(view: View, service: Service, task: Task) -> bool:
+    """Return True if the copies on a task's node still belong to its replica, and none of them is in doubt."""
+    copies = (copy_on(view, name, task.node_id) for name in persistent_volumes(spec_of(view, task.spec)))
+    return all(
+        _holder(service, task) in copy.holders and find_dispute(view, copy.name, copy.node_id) is None for copy in copies
+    )
 
 
 def nodes_with_stale_copies(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:

@@ -37,7 +37,7 @@ from stackd.engine.state.status import (
     VolumeBackup,
 )
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -380,6 +380,8 @@ class Task(Record, tag="task"):
     """The task whose network namespace this one shares. The scheduler chooses it together with the node."""
     is_displaced: Annotated[bool, since(7)] = False
     """True if the task was stopped for planned work on its node, such as a drain."""
+    stranded: Annotated[Stranded | None, since(7)] = None
+    """Set from the task's eviction from a silent node until it is replaced or adopted."""
 
     @property
     def key(self) -> str:

@@ -43,6 +43,14 @@ SELF_TERMINATED = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COM
 """The terminal states of a task that ended without being asked to stop."""
 
 
+class Stranded(enum.StrEnum):
+    """The role of a task that may still be running on a silent node (`slots.stranded`)."""
+
+    IDLE = "idle"
+    """Other replicas get its traffic."""
+    SERVING = "serving"
+
+
 class Step(enum.Enum):
     """The next operation that the agent performs on a task."""
 

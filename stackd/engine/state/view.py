@@ -97,7 +97,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             block = slot_block(row.service_id, row.slot, row.node_id)
             leaving = (f"leaving:{row.service_id}",) if row.desired is TaskState.REMOVE else ()
             unplaced = (f"unplaced:{row.service_id}",) if not row.node_id and row.desired <= TaskState.COMPLETE else ()
-            buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced)
+            stranded = (f"stranded:{row.service_id}",) if row.stranded is not None else ()
+            buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced, *stranded)
             if row.replaces or row.gate is not None:
                 return (*buckets, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
             is_transitioning = row.desired is TaskState.READY or (row.is_canary and row.desired <= TaskState.COMPLETE)
@@ -268,6 +269,10 @@ class View:
     def tasks_to_remove(self, service: ServiceId) -> list[Task]:
         """Return the service's tasks that are marked for removal."""
         return self._tasks(f"leaving:{service}")
+
+    def stranded_tasks(self, service: ServiceId) -> list[Task]:
+        """Return the service's tasks that may still be running on silent nodes, and haven't been replaced."""
+        return self._tasks(f"stranded:{service}")
 
     def waiting_tasks(self) -> list[Task]:
         """Return the tasks that are not yet assigned to a node or, for global services, not yet confirmed on it."""

@@ -355,6 +355,7 @@ class Dispatcher:
             version=hello.version,
             trouble=hello.trouble,
             remark=node_warning(hello, self._now),
+            running=hello.running,
         )
         reply = await self._submit(registration)
         if isinstance(reply, Rejected):

@@ -1,6 +1,6 @@
 """The route table for the nodes that run the HTTP ingress proxy. It maps host names and paths to backend tasks. No I/O.
 
-A task is a backend while it is running, is not being stopped, and its node is not down. Deployments may not take a host name
+A task is a backend while it takes traffic (`networks.endpoints.takes_traffic`). Deployments may not take a host name
 and path from the service that claimed it first (`engine.admit.policy.isolation`). If two services have it nevertheless, the
 older one wins.
 """
@@ -21,7 +21,6 @@ from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, No
 from stackd.engine.state.routes import ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
@@ -45,7 +44,7 @@ from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
-from stackd.manager.networks.endpoints import host_of, is_down
+from stackd.manager.networks.endpoints import host_of, is_down, takes_traffic
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.spec.routing.router import Router, Unsupported
 
@@ -394,8 +393,7 @@ class RouteTable:
         """Return the node and overlay address at which ingress proxies reach a task, or None if the task accepts no requests or
         shares no network with them.
         """
-        runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
-        if not runs or self._nodes.get(task.node_id, ("", True))[1]:
+        if not takes_traffic(self._view, task):
             return None
         attachment = next((one for one in task.attachments if self._proxy_endpoints.on(one.network)), None)
         if attachment is None:

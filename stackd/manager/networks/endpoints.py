@@ -1,7 +1,7 @@
 """Index of the tasks on each overlay network, both per node and across the cluster.
 
 Other nodes know a task from its assignment until its addresses are released, so that its replies can be routed. It receives new
-connections while it is running and its node is not down. A down node may only be cut off from the managers, so its tasks can
+connections while `takes_traffic` says so. A down node may only be cut off from the managers, so its tasks can
 still reach the others.
 """
 
@@ -19,7 +19,7 @@ from stackd.engine.state.model import AttachedContainer, Task
 from stackd.engine.state.network_keys import active_key, pending_key
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
@@ -213,11 +213,11 @@ class ClusterEndpoints:
         task = find_endpoint_owner(self._view, task_id)
         if task is None or task.node_id not in self._hosts:
             return self._members.put(task_id, {})
-        runs = is_running(self._view, task_id) and task.node_id not in self._down
+        runs = takes_traffic(self._view, task)
         return self._members.put(
             task_id,
             {
-                service_key: msgspec.structs.replace(member, host=host, balanced=member.balanced and runs)
+                service_key: msgspec.structs.replace(member, host=host, balanced=runs)
                 for service_key, member in memberships(self._view, task).items()
                 if (host := self._host(task.node_id, service_key[0]))
             },
@@ -271,6 +271,15 @@ def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedC
 def is_running(view: View, id: TaskId) -> bool:
     container = view.guests.get(id)
     return container.runs if container is not None else view.status_of(id).state is TaskState.RUNNING
+
+
+def takes_traffic(view: View, task: Task | AttachedContainer) -> bool:
+    """Return True if virtual IPs, published ports and routes send new connections to a task: it runs and isn't being stopped,
+    and its node is not down. A task on a silent node qualifies as long as its service has no other.
+    """
+    if isinstance(task, Task) and task.desired > TaskState.COMPLETE:
+        return task.stranded is Stranded.SERVING
+    return is_running(view, task.id) and not is_down(view.node_statuses.get(task.node_id))
 
 
 def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, NetworkMember]:

@@ -13,10 +13,9 @@ from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
-from stackd.manager.networks.endpoints import data_path_address_of, is_down
+from stackd.manager.networks.endpoints import data_path_address_of, is_down, takes_traffic
 from stackd.manager.networks.senders import VxlanSenders
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
@@ -38,7 +37,7 @@ class MeshPorts:
         self._faults = faults or FaultLog(strict=True)
         self._hosts: dict[NodeId, str] = {}
         self._down: set[NodeId] = set()
-        """Nodes that are marked down. The routing mesh forwards no connections to them, but still accepts theirs, because they
+        """Nodes that are marked down. The routing mesh still accepts their connections, because they
         may only be cut off from the managers.
         """
         self._ports_by_task: dict[TaskId, frozenset[PortKey]] = {}
@@ -108,7 +107,7 @@ class MeshPorts:
     def _update_task(self, task_id: TaskId) -> set[PortKey]:
         """Update one task in the routing mesh, and return the ports on which it was added, removed or moved to another host."""
         task = self._view.tasks.get(task_id)
-        host = self._hosts.get(task.node_id, "") if task is not None and task.node_id not in self._down else ""
+        host = self._hosts.get(task.node_id, "") if task is not None and takes_traffic(self._view, task) else ""
         current = self._contained_ports_of(task) if task is not None and host else frozenset()
         before = self._ports_by_task.pop(task_id, frozenset())
         known = {port_key: self._tasks[port_key][task_id] for port_key in before}
@@ -130,11 +129,9 @@ class MeshPorts:
     def _ports_of(self, task: Task) -> Iterator[PortKey]:
         """Yield the mesh ports on which a task accepts new connections."""
         row, service = self._view.specs.get(task.spec), self._view.services.get(task.service_id)
-        if row is None or not row.spec.ports or service is None or task.desired > TaskState.COMPLETE:
+        if row is None or not row.spec.ports or service is None:
             return
         status = self._view.status_of(task.id)
-        if status.state is not TaskState.RUNNING:
-            return
         endpoint = self._view.endpoints.get(task.service_id)
         allocated = {(port.protocol, port.target): port.published for port in endpoint.ports} if endpoint is not None else {}
         chosen = {(port.protocol, port.target): port.published for port in status.ports}

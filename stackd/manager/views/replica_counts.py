@@ -33,9 +33,11 @@ def describe_task_counts(view: View, service: Service) -> str:
     if service.iteration:
         done = len(runs_of(view, service).completed)
         return f"{done} of {wanted} run{'s have' if wanted != 1 else ' has'} completed"
-    if not wanted:
+    if not wanted and not view.stranded_tasks(service.id):
         return "scaled to 0 tasks"
     running = min(view.ledger.running.count(service.id), wanted)
     slots = slots_of(view, service).values() if running < wanted else ()
     done = sum(is_finished(view, slot) and view.status_of(slot.latest.id).state is TaskState.COMPLETE for slot in slots)
-    return f"{running} of {wanted} task{'s' if wanted != 1 else ''} running" + (f", {done} completed" if done else "")
+    others = {"completed": done, "unknown": len(view.stranded_tasks(service.id))}
+    rest = "".join(f", {number} {word}" for word, number in others.items() if number)
+    return f"{running} of {wanted} task{'s' if wanted != 1 else ''} running{rest}"

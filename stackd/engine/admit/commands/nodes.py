@@ -11,6 +11,7 @@ from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.stranded import adopt_stranded
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.ledger import is_schedulable
@@ -46,7 +47,10 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         next_key=before.next_key if before is not None else "",
         duplicates=before.duplicates if before is not None else (),
     )
-    return _put_status(draft, dirty, before, status)
+    applied = _put_status(draft, dirty, before, status)
+    if before is not None and before.state is NodeState.DOWN:
+        adopt_stranded(draft, given.id, given.running)
+    return applied
 
 
 def _state_of(view: Draft, before: NodeStatus | None, given: RegisterNode) -> NodeState:

@@ -114,6 +114,7 @@ export function slotStatus(list) {
   if (running && task !== running && task.current) return ['starting', 'running; replacement ready'];
   if (running) return running.current ? ['new', 'running'] : ['old', 'running the previous version'];
   if (task.state === 'complete') return ['done', 'done'];
+  if (list.some((each) => each.state === 'unknown')) return ['wait', 'unknown; its node is silent'];
   if (task.state === 'pending') return ['wait', 'waiting for a node'];
   if (list.some((each) => each.state === 'failed' || each.state === 'rejected')) return ['fail', 'failing'];
   if (['shutdown', 'remove'].includes(task.desired_state)) return ['done', 'stopped'];

@@ -1,0 +1,149 @@
+"""Tasks on silent nodes keep their traffic and are adopted, until something takes their place (semantics 14)."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import DAY
+from stackd.engine.admit.inputs import RegisterNode, ReleaseVolume
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import HOST_SHUTDOWN
+from stackd.manager.networks.endpoints import takes_traffic
+from stackd.manager.views.replica_counts import describe_task_counts
+from stackd.manager.views.tasks import task_view
+from stackd.spec.stack import Mount, MountType, ServiceMode, WhenLost
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
+
+
+def mounting(kind, source, image="v1"):
+    spec = a_spec(image)
+    return replace(spec, container=replace(spec.container, mounts=(Mount(type=kind, source=source, target="/data"),)))
+
+
+DATABASE = mounting(MountType.VOLUME, "data")
+
+
+def silenced(spec, wanted=None, **options):
+    """Return a cluster of two nodes, and the task that ran on the first when that fell silent."""
+    cluster = ToyCluster(**options)
+    cluster.run(spec, wanted)
+    cluster.settle()
+    (task,) = cluster.tasks()
+    cluster.join(2)
+    cluster.settle()
+    cluster.crash(1)
+    return cluster, task
+
+
+def come_back(cluster, *running):
+    cluster.alive.add("node1")
+    cluster.submit(RegisterNode(id="node1", description=a_description(1), running=tuple(task.id for task in running)))
+
+
+def backends(cluster):
+    return [task.id for task in cluster.tasks() if takes_traffic(cluster.view, task)]
+
+
+@pytest.mark.parametrize("spec", [DATABASE, a_spec(placement=on("node.hostname==host1")), a_spec(restart=once())])
+def test_task_that_cannot_be_replaced_keeps_its_traffic_and_is_adopted(spec):
+    cluster, task = silenced(spec)
+    cluster.rounds(2, DAY)
+    cluster.new_leader()
+    assert backends(cluster) == [task.id]
+    assert task_view(cluster.view, cluster.view.tasks.get(task.id)).state == "unknown"
+    assert describe_task_counts(cluster.view, cluster.service()) == "0 of 1 task running, 1 unknown"
+    assert not cluster.health().converged
+
+    come_back(cluster, task)
+
+    assert cluster.tasks() == [task]
+    assert cluster.health().converged
+
+
+def test_silent_task_gets_traffic_only_while_no_other_replica_runs():
+    cluster, task = silenced(a_spec(), settings(mode=ServiceMode.GLOBAL))
+    (other,) = cluster.live()
+    assert backends(cluster) == [other.id]
+    cluster.report(other, TaskState.FAILED)
+    assert backends(cluster) == [task.id]
+    cluster.settle()
+    assert task.id not in backends(cluster)
+    come_back(cluster, task)
+    assert task in cluster.live()
+
+
+def test_stateless_task_serves_until_its_replacement_runs():
+    cluster, task = silenced(a_spec())
+    assert backends(cluster) == [task.id]
+    cluster.settle()
+    (replacement,) = cluster.live()
+    come_back(cluster, task)
+    assert backends(cluster) == [replacement.id]
+
+
+@pytest.mark.parametrize(
+    "give_up",
+    [
+        lambda cluster: cluster.submit(ReleaseVolume(name="data", principal=TEST_USER)),
+        lambda cluster: cluster.submit(ReleaseVolume(name="data", to="node2", principal=TEST_USER)),
+        lambda cluster: cluster.drain(1),
+        lambda cluster: cluster.remove_node(1),
+        lambda cluster: cluster.run(DATABASE, settings(0)),
+    ],
+)
+def test_task_that_was_given_up_gets_no_traffic_and_is_not_adopted(give_up):
+    cluster, task = silenced(DATABASE)
+    cluster.drain(2)  # so that no replacement starts
+    give_up(cluster)
+    assert backends(cluster) == []
+    come_back(cluster, task)
+    assert backends(cluster) == []
+
+
+@pytest.mark.parametrize(
+    ("spec", "wanted", "level"),
+    [
+        (replace(DATABASE, fence=True), settings(), 7),
+        (DATABASE, settings(when_lost=WhenLost.EMPTY), 7),
+        (mounting(MountType.BIND, "/mnt/shared"), settings(), 7),
+        (DATABASE, settings(), 6),
+    ],
+    ids=["fenced", "starts empty", "shared storage", "older managers"],
+)
+def test_task_loses_its_traffic_with_its_node(spec, wanted, level):
+    cluster, _ = silenced(spec, wanted, level=level)
+    assert backends(cluster) == []
+
+
+def test_task_of_a_host_that_announced_its_shutdown_gets_no_traffic():
+    cluster, task = silenced(DATABASE)
+    come_back(cluster, task)
+    cluster.report_condition(1, HOST_SHUTDOWN)
+    cluster.crash(1)
+    assert backends(cluster) == []
+
+
+def test_task_that_died_with_its_host_is_replaced_on_its_return():
+    cluster, task = silenced(DATABASE)
+    come_back(cluster)
+    assert backends(cluster) == []
+    cluster.settle()
+    assert task not in cluster.live()
+
+
+def test_release_during_the_silence_leaves_the_traffic_and_takes_effect_afterwards():
+    cluster, task = silenced(DATABASE)
+    cluster.run(mounting(MountType.VOLUME, "data", "v2"))
+    cluster.rounds(10)
+    assert backends(cluster) == [task.id]
+    come_back(cluster, task)
+    cluster.settle()
+    assert cluster.images() == ["v2"]
+
+
+def test_service_can_be_scaled_down_after_its_task_has_been_silent_for_days():
+    cluster, _ = silenced(DATABASE)
+    cluster.rounds(2, DAY)
+    cluster.run(DATABASE, settings(0))
+    assert cluster.tasks() == []
