@@ -7,7 +7,6 @@ endpoint                operations on the interfaces inside a task's network nam
 local_status            corrects the desired state with the health of local tasks
 balancer                decides which tasks' rules a change of backends updates, and when
 task_rules              loads and repairs one task's nftables rules
-hold                    holds a task's first packet to a virtual IP, as nftables rules
 load_balancer           virtual IPs and their backends, as nftables rules
 load_balancer_netlink   the fast path for backend changes
 isolation               the filter between tasks on the node-local bridge

@@ -1,6 +1,4 @@
-"""The nftables rules in one task's network namespace: load balancing for virtual IPs, isolation from other tasks, and queueing
-of packets while the rules are outdated.
-"""
+"""The nftables rules in one task's network namespace: load balancing for virtual IPs, and isolation from other tasks."""
 
 from __future__ import annotations
 
@@ -13,11 +11,13 @@ from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
-from stackd.net.kernel.packet_queue import queue_expression
-from stackd.net.overlay import hold, load_balancer
+from stackd.net.overlay import load_balancer
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
 from stackd.net.overlay.load_balancer import VipBackends
 from stackd.net.overlay.load_balancer_netlink import encode_backend_update
+
+_HOLD_TABLE = "inet stackd-hold"
+"""The table with which an earlier release queued packets for the daemon."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +25,10 @@ class Ruleset:
     """The content of the nftables rules in a task's network namespace.
 
     - `isolation_chain`: an optional chain that blocks traffic from other tasks on the node-local bridge.
-    - `held`: the virtual IPs whose packets go to the daemon first, or None if the task has no table for that.
     """
 
     backends: VipBackends = field(default_factory=dict)
     isolation_chain: str = ""
-    held: frozenset[str] | None = None
 
 
 class TaskRules:
@@ -80,9 +78,9 @@ class TaskRules:
         """Delete the task's UDP conntrack entries that still lead to backends that were removed from a virtual IP.
 
         Scanning the conntrack table takes milliseconds. So without `force`, it is deferred while the task has no UDP socket
-        that could use the entries. It is always deferred while the packets to that virtual IP are held.
+        that could use the entries.
         """
-        if self._loaded is not None and self._shrunk_vips.difference(self._loaded.held or ()):
+        if self._loaded is not None and self._shrunk_vips:
             with suppress(OSError):  # without conntrack access, the entries expire after two minutes
                 namespaces.inside(self._namespace, partial(self._delete_stale_flows, self._loaded.backends, force))
 
@@ -90,7 +88,7 @@ class TaskRules:
         """Delete stackd's nftables tables for load balancing and DNS from a container's network namespace. Errors are ignored,
         because leftover rules are harmless once the container has left its networks.
         """
-        for table in (load_balancer.TABLE, hold.TABLE, sockets.TABLE):
+        for table in (load_balancer.TABLE, _HOLD_TABLE, sockets.TABLE):
             with suppress(NftFailed):
                 self._run(_deletion(table))
 
@@ -99,13 +97,9 @@ class TaskRules:
 
         Only those that exist are deleted: after any deletion, the kernel may delay the next transaction by 10 ms or more.
         """
-        table = "".join(_deletion(one) for one in (load_balancer.TABLE, hold.TABLE) if self._watcher.has_table(one))
+        table = "".join(_deletion(one) for one in (load_balancer.TABLE, _HOLD_TABLE) if self._watcher.has_table(one))
         table += load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
-        if wanted.held is None:
-            self._run(table)
-        else:
-            self._run(table + hold.render_table(wanted.held))
-            self._watcher.load(hold.encode_queue_rule(queue_expression()))
+        self._run(table)
 
     def _change(self, before: Ruleset, wanted: Ruleset) -> bool:
         """Apply an incremental change to the task's rules. Return False if they need a full reload, because the change adds or
@@ -113,9 +107,9 @@ class TaskRules:
         """
         if not wanted.backends or _parts(before) != _parts(wanted):
             return False
-        others = hold.render_update(before.held or frozenset(), wanted.held or frozenset())
+        others = ""
         if wanted.isolation_chain != before.isolation_chain:
-            others += load_balancer.render_isolation_update(wanted.isolation_chain)
+            others = load_balancer.render_isolation_update(wanted.isolation_chain)
         try:
             if not others and (batch := encode_backend_update(before.backends, wanted.backends)):
                 self._watcher.load(batch)
@@ -156,8 +150,8 @@ def _deletion(table: str) -> str:
     return f"add table {table}\ndelete table {table}\n"
 
 
-def _parts(rules: Ruleset) -> tuple[bool, bool, bool]:
-    return bool(rules.backends), bool(rules.isolation_chain), rules.held is not None
+def _parts(rules: Ruleset) -> tuple[bool, bool]:
+    return bool(rules.backends), bool(rules.isolation_chain)
 
 
 def _shrunk(before: VipBackends, after: VipBackends) -> set[str]:
