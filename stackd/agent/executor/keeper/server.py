@@ -15,6 +15,7 @@ import os
 import select
 import signal
 import socket
+import time
 from functools import partial
 
 from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
@@ -59,9 +60,13 @@ class DnsKeeper:
 
     def run_once(self, seconds: float) -> None:
         """Wait up to `seconds` for readable file descriptors and run their handlers."""
+        holders, now = [one.dns_sockets for one in self._containers.values()], time.monotonic()
+        seconds = min([seconds, *(max(0, one.due - now) for one in holders if one.due is not None)])
         for descriptor, _ in self._epoll.poll(seconds):
             if handler := self._handlers.get(descriptor):  # an earlier handler may have closed the descriptor
                 handler()
+        for holder in holders:
+            holder.on_timer()
 
     def _handle_control_request(self) -> None:
         daemon, _ = self._control.accept()
@@ -115,7 +120,7 @@ class _ContainerSockets:
         self._process = process
         self._watch = watch
         self._unwatch = forget
-        self._dns_sockets = DnsSocketHolder(
+        self.dns_sockets = DnsSocketHolder(
             lambda descriptor, handler: watch(descriptor, partial(self._run_in_task_dir, handler)), forget
         )
         watch(listener.fileno(), self._accept)
@@ -125,7 +130,7 @@ class _ContainerSockets:
         os.close(self._process)
         self._unwatch(self._listener.fileno())
         self._listener.close()
-        self._dns_sockets.close()
+        self.dns_sockets.close()
 
     def _run_in_task_dir(self, handler: Callable[[], None]) -> None:
         """Change to the task's state directory and call `handler`, because the paths of the DNS record files are relative to
@@ -134,7 +139,7 @@ class _ContainerSockets:
         try:
             os.chdir(self._directory)
         except OSError:
-            self._dns_sockets.close()  # the task directory was removed, so no more queries will arrive
+            self.dns_sockets.close()  # the task directory was removed, so no more queries will arrive
             return
         handler()
 
@@ -148,6 +153,6 @@ class _ContainerSockets:
             daemon.close()
             return
         if command == "lend":
-            self._dns_sockets.lend(daemon, sockets, resolvers)
+            self.dns_sockets.lend(daemon, sockets, resolvers)
         else:
-            self._dns_sockets.borrow(daemon)
+            self.dns_sockets.borrow(daemon)

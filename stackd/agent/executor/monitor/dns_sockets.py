@@ -1,4 +1,4 @@
-"""The DNS sockets of a task. The daemon serves queries on them, and the monitor takes over while the daemon is down.
+"""The DNS sockets of a task. The daemon serves queries on them, and the monitor takes over while it is down or hangs.
 
 Name resolution therefore survives a daemon restart. The new daemon reuses the sockets, so the task's network namespace stays
 unchanged and no query is lost. A daemon keeps its connection open for as long as it serves queries. Its requests are:
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import socket
 import sys
+import time
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,20 +20,27 @@ if TYPE_CHECKING:
 NAMES_FILE = "names"
 """File in the task directory that lists the task's stack and the DNS record files (see `stackd.net.dns.fallback`)."""
 
+STALL_SECONDS = 0.5
+"""Time after which a query that the daemon hasn't read shows that it hangs."""
+
+STAND_IN_SECONDS = 5.0
+"""Time for which all queries are answered here before a daemon that hung gets another chance."""
+
 DESCRIPTORS = 3
 _DESCRIPTOR_BYTES = 4
 
 
 class DnsSocketHolder:
     """Keeps one task's DNS sockets open outside the daemon, and answers queries on them while the daemon is down. `watch` and
-    `forget` add and remove read handlers in the caller's event loop.
+    `forget` add and remove read handlers in the caller's event loop, which must call `on_timer` at the time `due`.
     """
 
     def __init__(self, watch: Callable[[int, Callable[[], None]], None], forget: Callable[[int], None]) -> None:
         self._watch = watch
         self._unwatch = forget
         self._sockets: list[socket.socket] = []
-        self._resolvers: Sequence[str] = ()
+        self.due: float | None = None
+        self._unread: object = None
         self._daemon: socket.socket | None = None
 
     def lend(self, daemon: socket.socket, sockets: list[socket.socket], resolvers: Sequence[str]) -> None:
@@ -41,11 +49,14 @@ class DnsSocketHolder:
         """
         from stackd.net.dns.fallback import FallbackDnsServer  # import now: the package may be gone once the daemon exits
 
-        self._fallback_class = FallbackDnsServer
+        self.close()
+        self._sockets = sockets
+        if sockets:
+            queries, _, *upstream = sockets
+            self._fallback = FallbackDnsServer(queries, NAMES_FILE, upstream[0] if upstream else None, resolvers)
+            if upstream:
+                self._watch(upstream[0].fileno(), self._fallback.handle_response)
         self._hand_over_to(daemon)
-        for old in self._sockets:
-            old.close()
-        self._sockets, self._resolvers = sockets, resolvers
         _send_response(daemon, b"held\n", ())
 
     def borrow(self, daemon: socket.socket) -> None:
@@ -60,32 +71,49 @@ class DnsSocketHolder:
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
             self._unwatch(one.fileno())
             one.close()
-        self._sockets, self._daemon = [], None
+        self._sockets, self._daemon, self.due = [], None, None
+
+    def on_timer(self) -> None:
+        """Answer the queries for a while if the daemon has left one unread. Do nothing before the time `due`."""
+        if self.due is None or time.monotonic() < self.due:
+            return
+        if self._unread is not None and self._unread == self._peek():
+            self._on_query(self._fallback.handle_query, STAND_IN_SECONDS)
+        else:
+            self._on_query(self._note_query)
 
     def _hand_over_to(self, daemon: socket.socket) -> None:
-        """Leave the task's DNS queries to the stackd daemon on the connection `daemon`, and answer them again when that
-        connection closes.
-        """
-        for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
-            self._unwatch(one.fileno())
-        if self._daemon is not None:
-            self._daemon.close()
+        """Leave the task's DNS queries to the stackd daemon, until it hangs or the connection `daemon` closes."""
+        self._start_fallback()
         self._daemon = daemon
         self._watch(daemon.fileno(), self._start_fallback)
+        if self._sockets:
+            self._on_query(self._note_query)
 
     def _start_fallback(self) -> None:
-        """Start answering the task's DNS queries in this helper process, because the stackd daemon has disconnected."""
-        assert self._daemon is not None
-        self._unwatch(self._daemon.fileno())
-        self._daemon.close()
-        self._daemon = None
-        if not self._sockets:
-            return
-        udp_socket, _, *upstream = self._sockets
-        fallback = self._fallback_class(udp_socket, NAMES_FILE, upstream[0] if upstream else None, self._resolvers)
-        self._watch(udp_socket.fileno(), fallback.handle_query)
-        if upstream:
-            self._watch(upstream[0].fileno(), fallback.handle_response)
+        if self._daemon is not None:
+            self._unwatch(self._daemon.fileno())
+            self._daemon.close()
+            self._daemon = None
+        if self._sockets:
+            self._on_query(self._fallback.handle_query)
+
+    def _note_query(self) -> None:
+        """Remember the oldest waiting query, and ignore the socket until it is overdue, so that a busy task costs little."""
+        self._on_query(None, STALL_SECONDS)
+        self._unread = self._peek()
+
+    def _on_query(self, handler: Callable[[], None] | None, seconds: float | None = None) -> None:
+        self._unwatch(self._sockets[0].fileno())
+        if handler is not None:
+            self._watch(self._sockets[0].fileno(), handler)
+        self._unread, self.due = None, None if seconds is None else time.monotonic() + seconds
+
+    def _peek(self) -> object:
+        try:
+            return self._sockets[0].recvfrom(512, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except OSError:
+            return None
 
 
 def _send_response(daemon: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:

@@ -147,6 +147,7 @@ class TaskSupervisor:
             for descriptor, _ in self._poll.poll(self._poll_timeout_ms()):
                 if descriptor in self._handlers:
                     self._handlers[descriptor]()
+            self._dns_sockets.on_timer()
             if self._deadline is not None and time.monotonic() >= self._deadline:
                 self._kill()
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
@@ -313,7 +314,8 @@ class TaskSupervisor:
             pass  # the init is exiting; EOF on the report pipe handles that
 
     def _poll_timeout_ms(self) -> int | None:
-        return None if self._deadline is None else max(0, int((self._deadline - time.monotonic()) * 1000) + 1)
+        due = min(filter(None, (self._deadline, self._dns_sockets.due)), default=None)
+        return None if due is None else max(0, int((due - time.monotonic()) * 1000) + 1)
 
     # Reports from the init
 

@@ -208,23 +208,43 @@ class FakeEventLoop:
         self.names = DnsSocketHolder(self.handlers.__setitem__, lambda descriptor: self.handlers.pop(descriptor, None))
 
 
-def test_tasks_supervising_process_serves_dns_only_while_no_daemon_is_connected() -> None:
+def test_tasks_supervising_process_serves_dns_while_no_daemon_is_connected() -> None:
     monitor = FakeEventLoop()
     questions, stream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket()
     first, ours = socket.socketpair()
     monitor.names.lend(ours, [questions, stream], ())
     assert first.recv(9) == b"held\n"
-    assert set(monitor.handlers) == {ours.fileno()}
+    assert monitor.handlers[questions.fileno()].__name__ == "_note_query"
     first.close()
     monitor.handlers[ours.fileno()]()
-    assert set(monitor.handlers) == {questions.fileno()}
+    assert [one.__name__ for one in monitor.handlers.values()] == ["handle_query"]
     second, ours = socket.socketpair()
     monitor.names.borrow(ours)
     said, copies = receive_with_sockets(second, 9)
     assert (said, len(copies)) == (b"held\n", 2)
-    assert set(monitor.handlers) == {ours.fileno()}
+    assert monitor.handlers[questions.fileno()].__name__ == "_note_query"
     for one in (second, ours, questions, stream, *copies):
         one.close()
+
+
+@pytest.mark.parametrize("daemon_reads", [True, False])
+def test_standby_dns_server_answers_only_a_query_that_a_connected_daemon_leaves_unread(monkeypatch, daemon_reads: bool) -> None:
+    monkeypatch.setattr("stackd.agent.executor.monitor.dns_sockets.STALL_SECONDS", 0)
+    monitor, (daemon, ours) = FakeEventLoop(), socket.socketpair()
+    with daemon, socket.socket(type=socket.SOCK_DGRAM) as task, socket.socket(type=socket.SOCK_DGRAM) as questions:
+        questions.bind(("127.0.0.1", 0))
+        monitor.names.lend(ours, [questions, socket.socket()], ())
+        for id in (b"q1", b"q2"):
+            task.sendto(id + b"\1\0\0\1" + bytes(6) + b"\2db\0\0\1\0\1", questions.getsockname())
+        questions.recv(1, socket.MSG_PEEK)
+        monitor.handlers[questions.fileno()]()
+        if daemon_reads:
+            questions.recv(512)
+        monitor.names.on_timer()
+        monitor.handlers[questions.fileno()]()
+        assert questions.recv(2) == b"q2"
+        assert daemon_reads or task.recv(2) == b"q1"
+        monitor.names.close()
 
 
 def test_standby_dns_server_tolerates_a_daemon_that_disconnects_while_taking_over_its_sockets() -> None:
