@@ -19,6 +19,8 @@ from stackd.engine.state.values import Availability, Role, UserRole
 
 class JoinTokenRequest(Message, frozen=True, kw_only=True):
     role: Role
+    entry: str = ""
+    """The entry of the cluster file to bind the joining node to, if any."""
 
 
 class JoinTokenResponse(Message, frozen=True, kw_only=True):
@@ -26,6 +28,7 @@ class JoinTokenResponse(Message, frozen=True, kw_only=True):
 
     token: str
     addresses: tuple[str, ...]
+    entry: str = ""
 
     def __repr__(self) -> str:
         return f"JoinTokenResponse(addresses={self.addresses})"

@@ -638,6 +638,7 @@ class SourceView(View, frozen=True, kw_only=True):
     after: str = ""
     after_seconds: float = 0.0
     promotion: PromotionView | None = None
+    manages_cluster: bool = False
 
 
 class NewerImageView(View, frozen=True, kw_only=True):
@@ -831,6 +832,15 @@ class ViolationView(View, frozen=True, kw_only=True):
     column: int = 0
 
 
+class EntryPlanView(View, frozen=True, kw_only=True):
+    """The change to an entry of the cluster file, such as `users.ann`. `action` is create, update or remove."""
+
+    path: str
+    action: str
+    changes: tuple[ChangeView, ...] = ()
+    line: int = 0
+
+
 class PlanView(View, frozen=True, kw_only=True):
     """The result of a dry run of a deploy, computed by running the real orchestrator on a copy of the cluster state at version
     `base_version`. `replaced_volumes` are volumes with data that would be replaced by empty ones; `warnings` has the details.
@@ -862,6 +872,7 @@ class PlanView(View, frozen=True, kw_only=True):
     environment: str = ""
     is_preview: bool = False
     values_hidden: bool = False
+    cluster: tuple[EntryPlanView, ...] = ()
 
 
 class LogLineView(View, frozen=True, kw_only=True):

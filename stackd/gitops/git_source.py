@@ -18,6 +18,7 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.ancestry import CommitGraph
+from stackd.gitops.cluster_file import with_cluster_file
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
 from stackd.gitops.git_merge import MergingMirror
@@ -58,6 +59,7 @@ class GitLocation:
     interval_ns: Duration = Duration(30 * SECOND)
     allow_local: bool = False
     signers: str = ""
+    manages_cluster: bool = False
 
 
 class GitSource:
@@ -82,6 +84,7 @@ class GitSource:
         remote = validate_remote(location.url, allow_local=location.allow_local)
         self._ref = validate_ref(location.ref)
         self._path = validate_path(location.path)
+        self._manages_cluster = location.manages_cluster
         self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
@@ -233,7 +236,8 @@ class GitSource:
 
     def _read(self, entries: Mapping[str, TreeEntry]) -> ReadResult:
         with self._git.blobs() as blobs:
-            return self._reader.read(GitTree(entries, blobs, self._path, self._packing), self._root_name)
+            reading = self._reader.read(tree := GitTree(entries, blobs, self._path, self._packing), self._root_name)
+            return with_cluster_file(reading, tree.files("")) if self._manages_cluster else reading
 
 
 def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: ReadResult) -> list[Problem]:

@@ -143,6 +143,8 @@ async def select_stacks(
         refused = await deployer.refused_stacks(source, snapshot, decision.prune, adopt=adopt)
         snapshot = without_stacks(snapshot, refused, owned)
         decision = replace(decision, deploy=bool(snapshot.stacks or decision.prune))
+    if snapshot.cluster_file is not None:
+        return replace(decision, deploy=True), replace(snapshot, accepts_losses=approve_prune)
     return decision, snapshot
 
 

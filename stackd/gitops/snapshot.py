@@ -15,6 +15,7 @@ from stackd.base.errors import Problem
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
+from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.files import Files, Packed, PathKind
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
@@ -48,6 +49,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
+    - `cluster_file`: set if the source manages the cluster. With `accepts_losses`, a user has approved what it takes away.
     - `stacks_of`: reads a commit for other environments.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
     """
@@ -67,6 +69,8 @@ class SourceSnapshot:
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     stacks_of: StacksOf | None = field(default=None, compare=False)
     without_grace: Callable[[], SourceSnapshot] | None = None
+    cluster_file: ClusterFile | None = None
+    accepts_losses: bool = False
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:
@@ -179,6 +183,7 @@ class ReadResult:
     paths: frozenset[str] = frozenset()
     files: tuple[StackFile, ...] = ()
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    cluster_file: ClusterFile | None = None
 
     def snapshot(self, label: str) -> SourceSnapshot:
         return SourceSnapshot(
@@ -191,5 +196,6 @@ class ReadResult:
             skipped=self.skipped,
             broken=self.broken,
             paths=self.paths,
+            cluster_file=self.cluster_file,
             variables=self.variables,
         )

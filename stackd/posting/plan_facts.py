@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from stackd.api.views import ServicePlanView
+from collections.abc import Iterable, Iterator
+
+from stackd.api.views import EntryPlanView, ServicePlanView
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
 
 
 def rollout_notes(service: ServicePlanView) -> list[str]:
@@ -24,3 +27,13 @@ def task_effect(service: ServicePlanView) -> str:
     lowest = f"never below {service.lowest_running} of {service.wanted} running"
     low = f"; {lowest if service.lowest_running else 'downtime: for a while no task runs'}" if service.replaced else ""
     return f"tasks: {parts}{low}" if parts else ""
+
+
+def entry_lines(entries: Iterable[EntryPlanView]) -> Iterator[str]:
+    """Yield the changes of a cluster file, line by line."""
+    for entry in entries:
+        sign = {"create": "+", "remove": "-"}.get(entry.action, "~")
+        yield f"{sign} {entry.action} {entry.path}" + (f"  ({CLUSTER_FILE}:{entry.line})" if entry.line else "")
+        for one in entry.changes:
+            values = one.after if entry.action == "create" else f"{one.before} -> {one.after}"
+            yield f"    {one.field}: {values}" if one.field else f"    {values}"

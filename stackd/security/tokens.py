@@ -68,11 +68,20 @@ class JoinSecrets:
     def __repr__(self) -> str:
         return "JoinSecrets()"
 
-    def role_of(self, secret: str) -> Role | None:
+    def secret_for(self, role: Role, entry: str = "") -> str:
+        """Return the secret of a role, or one that also binds its node to an `entry` of the cluster file.
+
+        That one is keyed with the managers' secret, so that the workers' token doesn't yield it.
+        """
+        plain = self.manager if role is Role.MANAGER else self.worker
+        digest = hmac.digest(self.manager.encode(), f"{plain} {entry}".encode(), "sha256")
+        return base36(int.from_bytes(digest[:_SECRET_BYTES]), _SECRET_LENGTH) if entry else plain
+
+    def role_of(self, secret: str, entry: str = "") -> Role | None:
         """Return the role that `secret` grants, or None if it is unknown. Compares in constant time."""
         given = secret.encode()
-        is_worker = hmac.compare_digest(given, self.worker.encode())
-        is_manager = hmac.compare_digest(given, self.manager.encode())
+        is_worker = hmac.compare_digest(given, self.secret_for(Role.WORKER, entry).encode())
+        is_manager = hmac.compare_digest(given, self.secret_for(Role.MANAGER, entry).encode())
         return Role.MANAGER if is_manager else Role.WORKER if is_worker else None
 
 

@@ -22,6 +22,7 @@ class EnvironmentKeyView(View, frozen=True, kw_only=True):
 
 class EnvironmentKeys(Message, frozen=True, kw_only=True):
     items: tuple[EnvironmentKeyView, ...]
+    recovery: tuple[FileKeyView, ...] = ()
 
 
 class AddEnvironmentKeyRequest(Message, frozen=True, kw_only=True):

@@ -39,6 +39,8 @@ class Checkout(Message, frozen=True, kw_only=True):
     paths: tuple[str, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
     unseen: tuple[tuple[str, str], ...] = ()
+    cluster_files: dict[str, bytes] | None = None
+    """The cluster file and the files that it names, if the source manages the cluster."""
 
 
 class PlanSourceRequest(Message, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ from typing import Any, cast
 import msgspec
 
 from stackd.api.control.backups import BACKUP_METHODS
+from stackd.api.control.cluster_file import CLUSTER_FILE_METHODS
 from stackd.api.control.commits import COMMIT_METHODS
 from stackd.api.control.dashboard import DASHBOARD_METHODS
 from stackd.api.control.docker_api import DOCKER_METHODS
@@ -518,6 +519,7 @@ METHODS = (
     *SOURCE_METHODS,
     *REVISION_METHODS,
     *PLAN_METHODS,
+    *CLUSTER_FILE_METHODS,
     *ENVIRONMENT_KEY_METHODS,
     *COMMIT_METHODS,
     *REGISTRY_METHODS,

@@ -52,6 +52,7 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     suffix: str | None = None
     after: str | None = None
     after_time_ns: int | None = None
+    manages_cluster: bool | None = None
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):

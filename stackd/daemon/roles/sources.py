@@ -19,6 +19,7 @@ from stackd.content.store import ContentStore
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
@@ -226,8 +227,16 @@ class SourceController:
             raise Unavailable(
                 "source.starting", "this manager has not started polling git and directory sources yet", hint="try again"
             )
-        await self._reconcile_pollers(self._writer)
-        await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist, abandoned=abandoned)
+        for may_repeat in (managing_source(self._writer.view) is not None, False):
+            await self._reconcile_pollers(self._writer)
+            try:
+                return await self._sources.sync_now(
+                    source, approve_prune=approve_prune, adopt=adopt, force=insist, abandoned=abandoned
+                )
+            except Unavailable as error:  # a cluster file that changes the allowlist restarts its own poller
+                if error.code != "source.changing" or not may_repeat:
+                    raise
+        return None
 
     def last_polls(self) -> Mapping[str, Instant]:
         return self._sources.last_polls()
@@ -383,6 +392,7 @@ def create_origin(
             interval_ns=source.interval_ns or options.interval_ns,
             allow_local=True,
             signers=source.signers,
+            manages_cluster=source.manages_cluster,
         )
         allowed = EVERYTHING if source.allowed is None else source.allowed
         named = variables_of(set(allowed) - {HOST}, os.environ)

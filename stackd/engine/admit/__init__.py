@@ -24,6 +24,13 @@ from stackd.engine.admit.commands.ca import create_authority, finish_root_rotati
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.certificates import put_certificates
 from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
+from stackd.engine.admit.commands.cluster_file import (
+    add_recovery_key,
+    admit_declared_node,
+    bind_node,
+    configure_cluster,
+    record_cluster_changes,
+)
 from stackd.engine.admit.commands.content_updates import update_file
 from stackd.engine.admit.commands.data_reports import admit_data_report
 from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
@@ -59,6 +66,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportSurvey,
 )
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
@@ -157,6 +165,8 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
             if draft.level < FEATURE_LEVEL:
                 _check_feature_level(draft, given)
             if isinstance(given, DeployRevision):
+                if given.cluster is not None:
+                    return _deploy_with_cluster_file(draft, dirty, given, given.cluster)
                 given = without_unchanged_stacks(draft, given)
             validate(draft, given)
         return audited(draft, given, lambda: _dispatch(draft, dirty, given))
@@ -167,6 +177,19 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
         draft.rollback(savepoint)
         fault = describe_fault(error)
         return Rejected(code="engine.fault", message=f"internal error while processing the request: {fault}", fault=fault)
+
+
+def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployRevision, changes: ClusterChanges) -> Applied:
+    """Apply a commit's cluster file and then its stacks, which have only the rights of their source."""
+
+    def apply(command: Input) -> Applied:
+        validate(draft, command)
+        return audited(draft, command, lambda: _apply(draft, dirty, command))
+
+    configure_cluster(draft, dirty, given, changes, apply)
+    given = without_unchanged_stacks(draft, given)
+    validate(draft, given)
+    return record_cluster_changes(draft, changes, audited(draft, given, lambda: _dispatch(draft, dirty, given)))
 
 
 def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
@@ -260,7 +283,11 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case RemoveNode():
             return remove_node(draft, dirty, given)
         case AdmitNode():
-            return admit_node(draft, given)
+            return admit_declared_node(draft, dirty, given) if given.entry else admit_node(draft, given)
+        case BindNode():
+            return bind_node(draft, dirty, given)
+        case AddRecoveryKey():
+            return add_recovery_key(draft, given)
         case UpdateNode():
             return update_node(draft, dirty, given)
         case LeaveCluster():

@@ -21,6 +21,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportSurvey,
 )
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
@@ -107,6 +108,7 @@ class DeployRevision(Record):
     ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
     environment: Annotated[DeployEnvironment | None, since(6)] = None
     all_stacks: dict[str, ManifestDigest] | None = None
+    cluster: Annotated[ClusterChanges | None, since(7)] = None
 
     @property
     def stack_names(self) -> tuple[str, ...]:
@@ -463,6 +465,8 @@ class AdmitNode(Record):
 
     node: Node
     hostname: str = ""
+    entry: Annotated[str, since(7)] = ""
+    """The entry of the cluster file that the token was issued for, if any."""
 
 
 class UpdateNode(Record):
@@ -756,6 +760,8 @@ Input = (
     | RotateRoot
     | FinishRootRotation
     | AddFileKey
+    | AddRecoveryKey
+    | BindNode
     | ChangeEnvironmentKey
     | SetLogin
     | SetImages

@@ -19,6 +19,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
+from stackd.engine.state.declaration import Declaration
 from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
@@ -158,6 +159,7 @@ class Cluster(Record, tag="cluster"):
     data_history: Annotated[DataHistory, since(DATA_IDENTITY_LEVEL)] = DataHistory()
     failed_lookups: Annotated[tuple[TagLookup, ...], since(TAG_LOOKUPS_LEVEL)] = ()
     environment_keys: Annotated[tuple[EnvironmentKey, ...], since(7)] = ()
+    declaration: Annotated[Declaration, since(7)] = Declaration()
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -423,6 +425,7 @@ class Source(Record, tag="source"):
     suffix: Annotated[str, since(6)] = ""
     after: Annotated[str, since(6)] = ""
     after_time_ns: Annotated[Duration, since(6)] = Duration(0)
+    manages_cluster: Annotated[bool, since(7)] = False
 
     @property
     def key(self) -> str:

@@ -67,17 +67,17 @@ class Issuer:
         """
         return roots_of(self.row)
 
-    def token(self, role: Role) -> JoinToken:
+    def token(self, role: Role, entry: str = "") -> JoinToken:
         """Return the join token for a role. Raises StackdError("security.seal.broken")."""
         row = self.row
         secrets = self._secrets(row)
-        return JoinToken(RootCertificate(row.root_pem).digest, secrets.manager if role is Role.MANAGER else secrets.worker)
+        return JoinToken(RootCertificate(row.root_pem).digest, secrets.secret_for(role, entry))
 
-    def role_of(self, secret: str) -> Role | None:
+    def role_of(self, secret: str, entry: str = "") -> Role | None:
         """Return the node role (worker or manager) that the secret part of a join token grants, or None if the secret is
         wrong.
         """
-        return self._secrets(self.row).role_of(secret)
+        return self._secrets(self.row).role_of(secret, entry)
 
     def issue_node(self, request: bytes, node_id: NodeId, role: Role) -> bytes:
         """Issue a node certificate (PEM, followed by the intermediate if there is one).

@@ -27,7 +27,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import next_due
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.histories import state_history
-from stackd.spec.stack import BackupSettings
+from stackd.spec.stack import BackupSettings, Keep
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +37,8 @@ LABEL = "@cluster"
 """Snapshot label of cluster backups. It is not a valid volume name, so it cannot collide with one."""
 
 FOLDER, FILE = "cluster", "state.backup"
+
+CLUSTER_KEEP = Keep(daily=7, weekly=4)
 
 
 class ClusterBackupScheduler:

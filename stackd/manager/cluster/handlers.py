@@ -32,6 +32,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateNode,
 )
+from stackd.engine.state.declared_entries import unbound_nodes
 from stackd.engine.state.model import Source
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import PrincipalKind, Role, SourceKind
@@ -135,7 +136,11 @@ class ClusterHandlers:
     @handles(cluster.JOIN_TOKEN)
     async def join_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
         joiners = tuple(address.joiners for address in self._managers.addresses())
-        return cluster.JoinTokenResponse(token=str(self._issuer.token(request.role)), addresses=joiners)
+        if request.entry and request.entry not in (free := [one.name for one in unbound_nodes(self._view)]):
+            hint = f"use one of: {', '.join(free)}" if free else "add the entry, or remove its node with `stackd node rm`"
+            raise Refused("cluster.file.node", f'the cluster file has no entry "{request.entry}" without a node', hint=hint)
+        token = self._issuer.token(request.role, request.entry)
+        return cluster.JoinTokenResponse(token=str(token), addresses=joiners, entry=request.entry)
 
     @handles(cluster.ROTATE_TOKEN)
     async def rotate_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:

@@ -21,6 +21,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import AdmitNode, Rejected
+from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Availability, Role
 from stackd.engine.state.view import View
@@ -57,7 +58,9 @@ class JoinHandlers:
         """
         if (leader := self._managers.remote_leader()) is not None:
             return Redirect(address=leader.joiners)
-        role = self._issuer.role_of(request.secret)
+        entries = (one.name for one in declaration(self._view()).nodes)
+        entry = next((name for name in entries if self._issuer.role_of(request.secret, name)), "")
+        role = self._issuer.role_of(request.secret, entry)
         if role is None:
             raise Refused(
                 "cluster.token.wrong",
@@ -71,7 +74,7 @@ class JoinHandlers:
             text = f"cannot join: the cluster uses the data path port {port}, which this node's stackd version does not support"
             raise Refused("cluster.join.outdated", text, hint="upgrade stackd on this node")
         node_id = node_id_of(request.request)
-        return self._response(node_id, await self._admit(node_id, role, request), request.peer)
+        return self._response(node_id, await self._admit(node_id, role, entry, request), request.peer)
 
     async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew the expired certificate of a node that was offline, provided that it is still a cluster member.
@@ -115,11 +118,11 @@ class JoinHandlers:
         cluster = self._view().cluster
         return cluster.data_path_port if cluster is not None else 0
 
-    async def _admit(self, node_id: NodeId, role: Role, request: JoinRequest) -> bytes:
+    async def _admit(self, node_id: NodeId, role: Role, entry: str, request: JoinRequest) -> bytes:
         """Store the node and return its certificate. Signing comes first, so that a bad request leaves no node behind."""
         certificate = self._issuer.issue_node(request.request, node_id, role)
         node = Node(id=node_id, created_at=Instant(0), role=role, availability=_availability(request.availability))
-        reply = await self._submit(AdmitNode(node=node, hostname=request.hostname))
+        reply = await self._submit(AdmitNode(node=node, hostname=request.hostname, entry=entry))
         if isinstance(reply, Rejected):
             raise Refused(reply.code, reply.message, hint=reply.hint or None)
         current_role = effective_role(self._view(), node_id)

@@ -36,6 +36,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.images.registry_logins import RegistryHandlers
 from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
+from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
 from stackd.manager.sources.handlers import SourceHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
@@ -101,6 +102,7 @@ class Control(DaemonHandlers):
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.check_digest),
             PlanHandlers(writer, planner, off_loop),
+            RebuildHandlers(writer, sealer, planner, off_loop),
             CommitHandlers(writer, planner),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),

@@ -16,6 +16,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.store import View
 from stackd.manager import views
+from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.control.audit import requested_events, sync_actions
 from stackd.manager.control.handlers import ManagerIdentity, SourceControl
 from stackd.manager.core.interfaces import BlobSealer
@@ -26,10 +27,11 @@ from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.views.contained import placeholder
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.cron import parse_schedule
-from stackd.spec.stack import BackupSettings, Keep
+from stackd.spec.stack import BackupSettings
 
-CLUSTER_SCHEDULE, CLUSTER_KEEP = "0 4 * * *", Keep(daily=7, weekly=4)
+CLUSTER_SCHEDULE = SETTINGS["backup"]["schedule"].default
 """Default schedule and retention of cluster state backups."""
 
 

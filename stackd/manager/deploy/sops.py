@@ -25,10 +25,9 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.security.keys import Purpose
 from stackd.security.sops.env_warnings import env_file_warnings
 from stackd.security.sops.file import EncryptedFile
+from stackd.security.sops.secret_value import secret_value
 from stackd.spec.encrypted import split_key
-from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.load_context import COMPOSE_FORMAT
-from stackd.spec.nodes import nearest
 from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
 
 CACHE_SIZE = 4096
@@ -104,7 +103,7 @@ class SopsDecryptor:
         file = EncryptedFile(secret.data, path)
         if (data_key := file.data_key(identities(keys, self._sealer))) is None:
             raise _no_key(self._view(), file, who)
-        data = _content(file, data_key, value)
+        data = secret_value(file, data_key, value)
         digest = self._sealer.secret_digest(data)
         self._cache[name] = digest, self._sealer.seal_blob(data, digest)
         if len(self._cache) > CACHE_SIZE:
@@ -151,20 +150,6 @@ def identities(keys: Iterable[FileKey], keeper: BlobSealer) -> tuple[str, ...]:
     """Return the age private keys, current key first. Raises StackdError("security.seal.broken")."""
     sealer = keeper.sealer(Purpose.FILE_KEY)
     return tuple(reversed([sealer.open(key.sealed, key.recipient.encode()).decode() for key in keys]))
-
-
-def _content(file: EncryptedFile, key: bytes, value: str) -> bytes:
-    opened = file.open(key)
-    data = opened.values.get(value) if value else opened.content
-    if data is None:
-        close = nearest(value, opened.values)
-        hint = f'did you mean "{close}"?' if close else "separate nested keys with dots, as in db.password"
-        raise StackdError("secret.file.value", f'the encrypted file has no scalar value "{value}"', hint=hint)
-    if not data:
-        raise StackdError("spec.file.empty", "the decrypted secret is empty", hint="a secret must contain at least one byte")
-    if len(data) > MAX_SECRET_BYTES:
-        raise StackdError("spec.file.too_large", f"the decrypted secret has {len(data)} bytes; the limit is {MAX_SECRET_BYTES}")
-    return data
 
 
 def _no_key(view: View, file: EncryptedFile, who: KeyUser) -> StackdError:

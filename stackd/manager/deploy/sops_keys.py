@@ -22,8 +22,10 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import FileKeyView, rfc3339
 from stackd.base.errors import Refused
+from stackd.base.time import Instant
 from stackd.engine.admit.inputs import AddFileKey
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
+from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
@@ -63,7 +65,9 @@ class SopsKeyHandlers:
 
     @handles(service.OPEN_FILE_KEY)
     async def open_file_key(self, request: service.OpenFileKeyRequest, caller: Caller) -> service.OpenedFileKey:
-        key = age.decrypt(request.messages, identities(KeyUser.of(caller).keys_in(self._view()), self._sealer))
+        who, view = KeyUser.of(caller), self._view()
+        keys = (*who.keys_in(view), *(declaration(view).recovery_keys if who.is_admin else ()))
+        key = age.decrypt(request.messages, identities(keys, self._sealer))
         if key is None:
             hint = "run `stackd secret keygen --show` to print the cluster's keys"
             raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)
@@ -81,7 +85,7 @@ class SopsKeyHandlers:
             )
             for one in environment_keys(self._view())
         )
-        return EnvironmentKeys(items=tuple(items))
+        return EnvironmentKeys(items=tuple(items), recovery=_views(declaration(self._view()).recovery_keys))
 
     @handles(ADD_ENVIRONMENT_KEY)
     async def add_environment_key(self, request: AddEnvironmentKeyRequest, caller: Caller) -> EnvironmentKeys:
@@ -108,10 +112,14 @@ class SopsKeyHandlers:
         return await self.environment_keys(Empty(), caller)
 
     def _new_key(self, imported: str) -> FileKey:
-        identity = imported or age.new_identity()
-        recipient = age.recipient_of(identity)
-        sealed = self._sealer.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
-        return FileKey(recipient=recipient, sealed=sealed, created_at=self._view().now)
+        return seal_key(imported or age.new_identity(), self._sealer, self._view().now)
+
+
+def seal_key(identity: str, sealer: BlobSealer, now: Instant) -> FileKey:
+    """Return the record of a private age key. Raises StackdError("security.age.key")."""
+    recipient = age.recipient_of(identity)
+    sealed = sealer.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
+    return FileKey(recipient=recipient, sealed=sealed, created_at=now)
 
 
 def _views(keys: tuple[FileKey, ...]) -> tuple[FileKeyView, ...]:

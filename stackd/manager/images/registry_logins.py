@@ -16,6 +16,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.ids import BlobDigest
 from stackd.base.records import decoder, encode
+from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetLogin
 from stackd.engine.state.values import SealedLogin
 from stackd.engine.state.view import View
@@ -23,6 +24,13 @@ from stackd.images.logins import RegistryLogin, check_login, normalize_registry,
 from stackd.manager.core.interfaces import SecretSealer
 
 _read_login = decoder(RegistryLogin)
+
+
+def seal_login(login: RegistryLogin, sealer: SecretSealer, now: Instant) -> SealedLogin:
+    """Check a login without contacting its registry, and return its record. Raises StackdError with registry.*."""
+    check_login(login)
+    sealed = sealer.seal_blob(encode(login), _sealing_label(login.registry))
+    return SealedLogin(registry=login.registry, sealed=sealed, created_at=now, user=login.user, parts=login.parts)
 
 
 def unseal_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
@@ -67,18 +75,11 @@ class RegistryHandlers:
         the login or is unreachable from this manager.
         """
         login = msgspec.structs.replace(request.login, registry=normalize_registry(request.login.registry))
-        check_login(login)
+        sealed = seal_login(login, self._sealer, self._view().now)
         if request.check:
             from stackd.images.registry import verify_login  # lazy: most managers never need it
 
             await asyncio.to_thread(verify_login, login)
-        sealed = SealedLogin(
-            registry=login.registry,
-            sealed=self._sealer.seal_blob(encode(login), _sealing_label(login.registry)),
-            created_at=self._view().now,
-            user=login.user,
-            parts=login.parts,
-        )
         await self._command(SetLogin(registry=login.registry, login=sealed, principal=caller.principal))
         return _registry_view(sealed)
 

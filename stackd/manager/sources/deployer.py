@@ -14,7 +14,7 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, Violation
+from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, StageContent, Violation
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
@@ -35,6 +35,8 @@ from stackd.manager.deploy.orphaned_volumes import (
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
+from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
+from stackd.manager.sources.cluster_file.losses import commit_losses
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.promotion import promoted_digests
@@ -76,6 +78,7 @@ class Deployment(NamedTuple):
     command: DeployRevision
     waits: tuple[Wait, ...]
     changed: tuple[StackManifest, ...]
+    cluster: ClusterDraft | None = None
 
 
 class SourceDeployer:
@@ -99,6 +102,7 @@ class SourceDeployer:
         """
         self._is_dry_run = dry_run
         self._writer = writer
+        self._sealer = sealer
         self._off_loop = off_loop
         self._replicate = secure
         self._tags = tags or TagResolver(lambda: writer.view)
@@ -131,10 +135,29 @@ class SourceDeployer:
             return drafted
         if awaited := await self._awaited_images(source, drafted, now):
             return DeployResult(_waiting(WAITING), (*awaited, *drafted.waits))
+        if not snapshot.accepts_losses and (losses := await self.losses(drafted)):
+            message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
+            return DeployResult(Rejected(code="cluster.file.held", message=message, hint=hint))
         await self._replicate(self._new_contents(drafted.prepared))
         reply = await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed)
         await self._tags.record(drafted.prepared.lookups)
         return DeployResult(reply, drafted.waits)
+
+    async def losses(self, drafted: Deployment) -> list[str]:
+        """Return what a commit's cluster file would take away, also from the stacks of other sources."""
+        if drafted.cluster is None or not drafted.cluster.entries:
+            return []
+        command, stage = drafted.command, StageContent(specs=drafted.prepared.specs, blobs=drafted.prepared.blobs)
+        copy = approved_copy(self._writer.store, command.source, command.label)
+        return list(await self._off_loop(commit_losses, copy, (stage, command), drafted.cluster.entries))
+
+    async def _draft_cluster(self, name: str, snapshot: SourceSnapshot) -> tuple[ClusterDraft | None, SopsDecryptor]:
+        """Return the effect of a commit's cluster file, if any, and a decryptor that has the keys which it brings."""
+        if snapshot.cluster_file is None or (source := self._writer.view.sources.get(name)) is None:
+            return None, self._files
+        state = self._writer.store.fork()
+        cluster = await self._off_loop(draft_cluster, state, self._sealer, source, snapshot.label, snapshot.cluster_file)
+        return cluster, SopsDecryptor(lambda: cluster.after.view, self._sealer) if cluster.entries else self._files
 
     async def _awaited_images(self, source: str, drafted: Deployment, now: Instant) -> tuple[Wait, ...]:
         """Return the waits for a commit's missing images. A commit that would be refused anyway doesn't begin to wait."""
@@ -158,7 +181,8 @@ class SourceDeployer:
         """Build the command that deploys a commit, or return the reason why nothing can be deployed. Nothing is changed.
         Without `new_images`, only tags that are deployed already are looked up.
         """
-        specs = self._files.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
+        cluster, files = await self._draft_cluster(source, snapshot)
+        specs = files.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
         fixed = promoted_digests(self._writer, source, snapshot.label)
         drafts = self._draft_stacks(source, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
         if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
@@ -199,7 +223,12 @@ class SourceDeployer:
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
         )
-        return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting))
+        if cluster is not None:
+            command, prepared = (
+                replace(command, cluster=cluster.changes),
+                replace(prepared, blobs=(*prepared.blobs, *cluster.blobs)),
+            )
+        return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting), cluster)
 
     async def _violations(self, source: str, snapshot: SourceSnapshot, drafts: StackDrafts) -> list[Violation]:
         changed = {one.name for one in drafts.changed.manifests}
@@ -219,11 +248,12 @@ class SourceDeployer:
         view = self._writer.view
         if not self._is_dry_run and deferral_code(view.sources.get(source), snapshot.label):
             return {}
+        cluster, files = await self._draft_cluster(source, snapshot)
         problems: dict[str, Problem] = {}
         specs: list[StackSpec] = []
         for stack in snapshot.stacks:
             try:
-                specs += self._files.decrypt((stack.spec,), KeyUser(source))
+                specs += files.decrypt((stack.spec,), KeyUser(source))
             except SpecErrors as error:
                 problems[stack.spec.name] = error.problems[0]
         drafts = self._draft_stacks(source, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs)
@@ -240,7 +270,7 @@ class SourceDeployer:
             ignored_keys=drafts.ignored,
             environment=deploy_environment(view, specs, snapshot.settings.environment),
         )
-        store = self._writer.store
+        store = self._writer.store if cluster is None else cluster.after
         copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()
         refused = await self._off_loop(refused_stacks, copy, prepared, command)
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}

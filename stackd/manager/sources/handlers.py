@@ -24,7 +24,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ApproveSource, Input, PutSource, RemoveSource, RemoveStack, SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import CHOSEN_COMMITS_LEVEL, promotable_commits, promotion_of
-from stackd.engine.state.values import SealedCredentials, SourceKind
+from stackd.engine.state.values import SealedCredentials, SourceKind, UserRole
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
 from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
@@ -94,54 +94,9 @@ class SourceHandlers:
     async def put_source(self, request: api.PutSourceRequest, caller: Caller) -> SourceView:
         """Add or update a git source. Raises StackdError with source.* for invalid settings."""
         before = None if request.new else self._source(request.name)
-        if not _NAME.fullmatch(request.name):
-            raise Refused("source.name.bad", f'invalid source name "{request.name}"', hint="use letters, digits, - _ and .")
-        if request.git is None and (before is None or before.kind is not SourceKind.GIT):
-            hint = "pass --git URL, or for a directory run `stackd up DIR` on the node that has it"
-            raise Refused("source.git.needed", "a git repository URL is required", hint=hint)
-        base = before or Source(name=request.name, kind=SourceKind.GIT, location="")
-        remote = validate_remote(base.location if request.git is None else request.git, allow_local=not caller.address)
-        source = msgspec.structs.replace(
-            base,
-            kind=SourceKind.GIT,
-            node="",
-            location=remote.url,
-            ref=base.ref if request.ref is None else validate_ref(request.ref),
-            path=base.path if request.path is None else validate_path(request.path),
-            interval_ns=base.interval_ns if request.interval_ns is None else _checked_interval(request.interval_ns),
-            allowed=None if request.default_allowed else base.allowed if request.allowed is None else request.allowed,
-            credentials=self._credentials(request, before, remote),
-            needs_approval=base.needs_approval if request.needs_approval is None else request.needs_approval,
-            signers=base.signers if request.signers is None else validate_signers(request.signers),
-            reverts=base.reverts if request.reverts is None else request.reverts,
-            environment=base.environment if request.environment is None else request.environment,
-            suffix=base.suffix if request.suffix is None else request.suffix,
-            after=base.after if request.after is None else request.after,
-            after_time_ns=Duration(base.after_time_ns if request.after_time_ns is None else request.after_time_ns),
-        )
-        NamedEnvironment(source.environment, source.suffix).check()
+        source = updated_source(request, before, self._sealer, allow_local=not caller.address)
         await self._execute(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
         return self._source_view(request.name)
-
-    def _credentials(self, request: api.PutSourceRequest, before: Source | None, remote: Remote) -> SealedCredentials | None:
-        """Return a git source's new credentials, encrypted: those in the request merged into the stored ones. Stored
-        credentials are never reused for a different git host.
-        """
-        given = request.credentials
-        if before is not None and before.credentials is not None and given != NO_CREDENTIALS:
-            if _server(before.location) == _server(remote.url) or before.credentials.parts == (HOOK,):
-                given = _merge(unseal_credentials(before, self._sealer), given or NO_CREDENTIALS)
-            elif given is None:
-                raise StackdError(
-                    "source.credentials.elsewhere",
-                    f"cannot reuse the {' and the '.join(before.credentials.parts)} of source {before.name} on another host: "
-                    f"the stored login is for {_server(before.location)}",
-                    hint="pass credentials for the new host, or --no-credentials",
-                )
-        if given is None:
-            return None
-        check_credentials(given, remote)
-        return seal_credentials(given, request.name, self._sealer)
 
     @handles(api.REMOVE_SOURCE)
     async def remove_source(self, request: api.RemoveSourceRequest, caller: Caller) -> Empty:
@@ -171,6 +126,10 @@ class SourceHandlers:
         the user reviewed, and Refused("plan.stale") if its effect is no longer the reviewed one.
         """
         view, source = self._view(), self._source(request.name)
+        if source.manages_cluster and caller.role is not UserRole.ADMIN:
+            raise Refused(
+                "api.access.denied", f"only an admin may approve a commit of {source.name}, which manages the cluster"
+            )
         status = view.source_statuses.get(source.name)
         pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
         if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
@@ -192,6 +151,62 @@ class SourceHandlers:
         if found is None:
             raise NotFound("source.not_found", f'source "{name}" was removed by another request')
         return found
+
+
+def updated_source(request: api.PutSourceRequest, before: Source | None, sealer: BlobSealer, *, allow_local: bool) -> Source:
+    """Check a request, and return the source `before` with its changes. Raises StackdError with source.*."""
+    if not _NAME.fullmatch(request.name):
+        raise Refused("source.name.bad", f'invalid source name "{request.name}"', hint="use letters, digits, - _ and .")
+    if request.git is None and (before is None or before.kind is not SourceKind.GIT):
+        hint = "pass --git URL, or for a directory run `stackd up DIR` on the node that has it"
+        raise Refused("source.git.needed", "a git repository URL is required", hint=hint)
+    base = before or Source(name=request.name, kind=SourceKind.GIT, location="")
+    remote = validate_remote(base.location if request.git is None else request.git, allow_local=allow_local)
+    source = msgspec.structs.replace(
+        base,
+        kind=SourceKind.GIT,
+        node="",
+        manages_cluster=base.manages_cluster if request.manages_cluster is None else request.manages_cluster,
+        location=remote.url,
+        ref=base.ref if request.ref is None else validate_ref(request.ref),
+        path=base.path if request.path is None else validate_path(request.path),
+        interval_ns=base.interval_ns if request.interval_ns is None else _checked_interval(request.interval_ns),
+        allowed=None if request.default_allowed else base.allowed if request.allowed is None else request.allowed,
+        credentials=_credentials(request, before, remote, sealer),
+        needs_approval=base.needs_approval if request.needs_approval is None else request.needs_approval,
+        signers=base.signers if request.signers is None else validate_signers(request.signers),
+        reverts=base.reverts if request.reverts is None else request.reverts,
+        environment=base.environment if request.environment is None else request.environment,
+        suffix=base.suffix if request.suffix is None else request.suffix,
+        after=base.after if request.after is None else request.after,
+        after_time_ns=Duration(base.after_time_ns if request.after_time_ns is None else request.after_time_ns),
+    )
+    NamedEnvironment(source.environment, source.suffix).check()
+    is_unguarded = source.manages_cluster and not source.signers and request.needs_approval is None
+    return msgspec.structs.replace(source, needs_approval=True) if is_unguarded else source
+
+
+def _credentials(
+    request: api.PutSourceRequest, before: Source | None, remote: Remote, sealer: BlobSealer
+) -> SealedCredentials | None:
+    """Return a git source's new credentials, encrypted: those in the request merged into the stored ones. Stored
+    credentials are never reused for a different git host.
+    """
+    given = request.credentials
+    if before is not None and before.credentials is not None and given != NO_CREDENTIALS:
+        if server_of(before.location) == server_of(remote.url) or before.credentials.parts == (HOOK,):
+            given = _merge(unseal_credentials(before, sealer), given or NO_CREDENTIALS)
+        elif given is None:
+            raise StackdError(
+                "source.credentials.elsewhere",
+                f"cannot reuse the {' and the '.join(before.credentials.parts)} of source {before.name} on another host: "
+                f"the stored login is for {server_of(before.location)}",
+                hint="pass credentials for the new host, or --no-credentials",
+            )
+    if given is None:
+        return None
+    check_credentials(given, remote)
+    return seal_credentials(given, request.name, sealer)
 
 
 def _check_may_choose(view: View, source: Source, commit: str) -> None:
@@ -220,7 +235,7 @@ def _merge(known: Credentials, given: Credentials) -> Credentials:
     return msgspec.structs.replace(known, **overrides)
 
 
-def _server(url: str) -> str:
+def server_of(url: str) -> str:
     """Return the scheme, host and port of a repository URL, or "" for a local path."""
     if "://" in url:
         parts = urlsplit(url)

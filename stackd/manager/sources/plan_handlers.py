@@ -23,8 +23,10 @@ from stackd.api.control.plans import (
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
+from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ForceUpdate, Input, PauseService, RollbackService, ScaleService, UpdateNode
 from stackd.engine.state.store import Store
+from stackd.engine.state.values import UserRole
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.writer import Writer
@@ -46,6 +48,9 @@ class PlanHandlers:
 
     @handles(PLAN_SOURCE)
     async def plan_source(self, request: PlanSourceRequest, caller: Caller) -> PlanView:
+        if request.checkout is not None and request.checkout.cluster_files and caller.role is not UserRole.ADMIN:
+            hint = f"push the branch, and run `stackd plan --source {request.source} --ref BRANCH`"
+            raise Refused("api.access.denied", "only an admin may plan an uncommitted cluster file", hint=hint)
         return await self._planner.plan(request, values=caller.sees_values)
 
     @handles(PLAN_NODE_LOSS)

@@ -12,7 +12,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
 from stackd.base.truncation import truncate_middle
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.posting.plan_facts import rollout_notes, task_effect
+from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.spec.changes import file_key, format_change
 
 Located = TypeVar("Located", ChangeView, ViolationView)
@@ -51,6 +51,7 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
     """
     lines = [f"refused: {plan.refused}"] if plan.refused else []
     lines += [f"  hint: {hint}" for hint in dict.fromkeys((plan.refused_hint, *(one.hint for one in plan.violations))) if hint]
+    lines += entry_lines(plan.cluster)
     lines += [f"- remove stack {name}" for name in plan.prune if stack in ("", name)]
     services = [one for one in plan.services if one.action != "unchanged" and stack in ("", one.stack)]
     lines += [f"- remove {one.name}" for one in services if one.action == "remove"]

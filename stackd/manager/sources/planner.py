@@ -16,7 +16,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from stackd.api.control.plans import Checkout, PlanSourceRequest
-from stackd.api.views import PlannedCommitView, PlanView, WarningView, rfc3339
+from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, WarningView, rfc3339
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
@@ -43,6 +43,9 @@ from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
 from stackd.manager.views.promotion import promotion_view
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
+from stackd.spec.cluster_file.read import read_cluster_file
+from stackd.spec.cluster_file.write import HIDDEN
+from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.source_map import SourceMap
@@ -134,6 +137,7 @@ class SourcePlanner:
             with suppress(StackdError):  # the commit is gone after a force-push, and then its values stay hidden
                 deployed = (await self._previews.read(source, "", latest.label)).snapshot
         plan = with_positions(hide_values(plan, (stack.spec for stack in deployed.stacks)), snapshot)
+        plan = replace(plan, cluster=tuple(map(_without_old_values, plan.cluster)))
         return replace(mask_variables(plan, (*deployed.variables.items(), *variables)), values_hidden=True)
 
     async def check_digest(self, source: str, commit: str, digest: str) -> None:
@@ -166,12 +170,13 @@ class SourcePlanner:
             return refused_plan(writer.view, drafted.reply, decision.prune)
         deployed = deployed_manifests(writer.view, source.name)
         changed = [one for one in drafted.command.stacks if deployed.get(one.name) != one]
+        entries = drafted.cluster.entries if drafted.cluster is not None else ()
         options = PlanOptions(
             values=values,
             failures=True,
             read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
             now=writer.now,
-            sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect),
+            sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect, *entries),
         )
         before, copy, abandoned = (
             writer.store.freeze().view,
@@ -184,6 +189,11 @@ class SourcePlanner:
             )
         finally:
             abandoned.set()
+        if drafted.cluster is not None and not plan.refused:
+            hint = f"the commit is held back until `stackd sync {source.name} --approve-prune`"
+            losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
+            warnings = (*losses, *drafted.cluster.warnings, *plan.warnings)
+            plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         deferred = list(_deferrals(source, snapshot.label, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
         if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
@@ -197,6 +207,11 @@ class SourcePlanner:
         include passwords.
         """
         return self._sealer.secret_digest(b"plan" + encode(effect))[-DIGEST_LENGTH:]
+
+
+def _without_old_values(entry: EntryPlanView) -> EntryPlanView:
+    """Hide the present values of an entry, which may have been set by hand."""
+    return replace(entry, changes=tuple(replace(one, before=HIDDEN) for one in entry.changes))
 
 
 def _snapshot_of(checkout: Checkout, environment: NamedEnvironment) -> SourceSnapshot:
@@ -213,6 +228,7 @@ def _snapshot_of(checkout: Checkout, environment: NamedEnvironment) -> SourceSna
         paths=frozenset(checkout.paths),
         skipped=dict(checkout.skipped),
         unseen=dict(checkout.unseen),
+        cluster_file=read_cluster_file(DictFiles(checkout.cluster_files)) if checkout.cluster_files else None,
     )
 
 

@@ -19,6 +19,7 @@ from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
+from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
@@ -59,6 +60,7 @@ FINDERS = (
     Finder("backups", backup_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("users", lambda view, _now: user_problems(view)),
+    Finder("the cluster file", lambda view, _now: cluster_file_problems(view)),
     Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),
 )

@@ -131,6 +131,7 @@ def source_view(
         awaits=_awaits(source, status),
         reverts=reverts,
         stacks=tuple(stack.name for stack in stacks),
+        manages_cluster=source.manages_cluster,
         needs_signature=bool(source.signers),
         new_names=source.new_names,
         environment=source.environment,

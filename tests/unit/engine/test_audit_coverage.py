@@ -50,7 +50,10 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
     yield inputs.RemoveUser, {"name": "ann"}
-    yield inputs.PutSource, {"source": Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True)}
+    source = Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True, manages_cluster=True)
+    yield inputs.PutSource, {"source": source}
+    yield inputs.BindNode, {"id": "node1", "name": "east"}
+    yield inputs.AddRecoveryKey, {"key": FileKey(recipient="age3", sealed=b"k", created_at=START)}
     yield inputs.ApproveSource, {"name": "main", "commit": "abc"}
     yield inputs.SuspendSource, {"name": "main"}
     yield inputs.SuspendSource, {"name": "main", "resume": True}

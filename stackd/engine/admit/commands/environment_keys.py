@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from stackd.engine.admit.inputs import Applied
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.declaration import RECOVERY
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.model import Cluster
@@ -54,9 +55,10 @@ def unbind_removed(draft: Draft) -> None:
 
 def check_key_is_unshared(cluster: Cluster, key: FileKey, environment: str = "") -> None:
     """Raise Refusal if an imported key would open the files of another environment, or of the whole cluster."""
-    for other in (EnvironmentKey(name="", keys=cluster.file_keys), *cluster.environment_keys):
+    recovery = EnvironmentKey(name=RECOVERY, keys=cluster.declaration.recovery_keys)
+    for other in (EnvironmentKey(name="", keys=cluster.file_keys), recovery, *cluster.environment_keys):
         if other.name != environment and any(one.recipient == key.recipient for one in other.keys):
-            owner = f"the environment {other.name}" if other.name else "the whole cluster"
+            owner = {"": "the whole cluster", RECOVERY: "the cluster file"}.get(other.name, f"the environment {other.name}")
             raise Refusal("cluster.setting", f"cannot import {key.recipient}: it is a key of {owner}", "use another key")
 
 

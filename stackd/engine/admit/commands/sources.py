@@ -30,6 +30,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
@@ -91,7 +92,9 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
         new_names=before is None or before.new_names,
     )
-    if source.needs_approval and source.approval is None and (latest := latest_revision(draft, source.name)) is not None:
+    if source.manages_cluster:
+        source = _as_managing(draft, source, before)
+    elif source.needs_approval and source.approval is None and (latest := latest_revision(draft, source.name)) is not None:
         # The commit that is already deployed counts as approved.
         approval = Approval(commit=latest.label, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
@@ -108,11 +111,30 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         if not is_tracked(draft, name):
             forget_health(draft, name)
     draft.put(source)
+    _release_entries(draft)
     if before is None:
         draft.delete(SourceStatus, source.name)  # left over from an earlier source with the same name
     what = "changed" if before is not None else "added"
     draft.event(f"source.{what}", given.source.name, f"syncing from {given.source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _as_managing(view: View, source: Source, before: Source | None) -> Source:
+    """Check a source that manages the cluster. An approval doesn't count for a file that the approver wasn't shown."""
+    if (other := managing_source(view)) is not None and other.name != source.name:
+        hint = f"run `stackd source update {other.name} --no-manage-cluster` first"
+        raise Refusal("cluster.file.source", f'source "{other.name}" already manages the cluster', hint)
+    if source.after or not (source.needs_approval or source.signers):
+        message = "a source that manages the cluster needs approvals or signers, and cannot follow another source"
+        raise Refusal("cluster.file.source", message, "use `--approval manual` or `--signers FILE`, without --after")
+    is_same = before is not None and before.manages_cluster and not _location_changed(before, source)
+    return source if is_same else msgspec.structs.replace(source, approval=None)
+
+
+def _release_entries(draft: Draft) -> None:
+    """Let the cluster file own nothing once no source manages the cluster, so that a later file removes nothing."""
+    if draft.cluster is not None and declaration(draft).owned and managing_source(draft) is None:
+        draft.put(msgspec.structs.replace(draft.cluster, declaration=msgspec.structs.replace(declaration(draft), owned=())))
 
 
 def _upstream(source: Source) -> tuple[object, ...]:
@@ -122,7 +144,12 @@ def _upstream(source: Source) -> tuple[object, ...]:
 def _with_environment_of(before: Source, source: Source) -> Source:
     """Return a GitOps source as configured by `stackd up`, plus the stored settings that this command has no options for."""
     return msgspec.structs.replace(
-        source, environment=before.environment, suffix=before.suffix, after=before.after, after_time_ns=before.after_time_ns
+        source,
+        environment=before.environment,
+        suffix=before.suffix,
+        after=before.after,
+        after_time_ns=before.after_time_ns,
+        manages_cluster=before.manages_cluster,
     )
 
 
@@ -142,6 +169,7 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
     draft.delete(Source, source.name)
     unbind_removed(draft)
+    _release_entries(draft)
     draft.delete(SourceStatus, source.name)
     draft.event("source.removed", source.name, f"stopped syncing from {source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

@@ -1,0 +1,115 @@
+"""Control service methods for the cluster file, and for rebuilding a cluster from it."""
+
+from __future__ import annotations
+
+import enum
+
+from stackd.api.control.plans import PLAN_SECONDS, CommandPlan
+from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.views import View, WarningView
+from stackd.base.records import Pairs
+from stackd.engine.state.values import Role
+
+
+class RecoveryKeyRequest(Message, frozen=True, kw_only=True):
+    """Request to make the private age key `identity` the recovery key."""
+
+    identity: str
+
+    def __repr__(self) -> str:
+        return "RecoveryKeyRequest()"
+
+
+class ExportRequest(Message, frozen=True, kw_only=True):
+    """Request for a cluster file whose secrets are encrypted for the recovery key and for `recipients`."""
+
+    recipients: tuple[str, ...] = ()
+
+
+class ExportedFiles(Message, frozen=True, kw_only=True):
+    """A cluster file and its encrypted secrets, by path. `source` is the source that manages the cluster, if any."""
+
+    files: dict[str, bytes]
+    source: str = ""
+
+
+class BindNodeRequest(Message, frozen=True, kw_only=True):
+    node: str
+    entry: str
+
+
+class PlanLabelsRequest(Message, frozen=True, kw_only=True):
+    """Request to predict what is lost if a node is bound to `entry`, if given, and its labels are changed."""
+
+    node: str
+    labels: Pairs = ()
+    labels_removed: tuple[str, ...] = ()
+    entry: str = ""
+
+
+class GapKind(enum.StrEnum):
+    CLUSTER = "cluster"
+    ENTRY = "entry"
+    KEY = "key"
+    SOURCE = "source"
+    STACK = "stack"
+    SERVICE = "service"
+    IMAGE = "image"
+    DATA = "data"
+
+
+class GapView(View, frozen=True, kw_only=True):
+    """Something that a rebuild would not bring back. `kind` is a `GapKind`."""
+
+    kind: str
+    subject: str
+    why: str
+    fix: str
+
+
+class RestoredVolumeView(View, frozen=True, kw_only=True):
+    name: str
+    target: str
+    backed_up_at: str | None
+
+
+class RebuildPlanView(View, frozen=True, kw_only=True):
+    """The predicted result of a rebuild with `command` and the key `recovery_key`. `notes` are steps that no file can save."""
+
+    gaps: tuple[GapView, ...]
+    volumes: tuple[RestoredVolumeView, ...] = ()
+    notes: tuple[str, ...] = ()
+    command: str = ""
+    recovery_key: str = ""
+
+
+class AwaitedNodeView(View, frozen=True, kw_only=True):
+    entry: str
+    role: Role
+
+
+class RebuildProgressView(View, frozen=True, kw_only=True):
+    """The state of a rebuild.
+
+    - `lines`: the state of each source and service, by name.
+    - `is_busy`: something still happens without a person.
+    - `has_failed`: a source is refused, or a service is down and no awaited node could change that.
+    - `nodes`, `steps`: the nodes that have yet to join, and what else needs a person.
+    """
+
+    lines: dict[str, str]
+    is_busy: bool
+    has_failed: bool
+    stacks: tuple[str, ...]
+    nodes: tuple[AwaitedNodeView, ...]
+    steps: tuple[WarningView, ...]
+
+
+SET_RECOVERY_KEY = Unary("Control.SetRecoveryKey", RecoveryKeyRequest, Empty)
+EXPORT_CLUSTER = Unary("Control.ExportCluster", ExportRequest, ExportedFiles)
+BIND_NODE = Unary("Control.BindNode", BindNodeRequest, Empty)
+PLAN_LABELS = Unary("Control.PlanLabels", PlanLabelsRequest, CommandPlan)
+PLAN_REBUILD = Unary("Control.PlanRebuild", Empty, RebuildPlanView, timeout_seconds=PLAN_SECONDS)
+REBUILD_PROGRESS = Unary("Control.RebuildProgress", Empty, RebuildProgressView)
+
+CLUSTER_FILE_METHODS = methods_in(globals())

@@ -1,0 +1,45 @@
+"""The commands that concern the cluster file."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.ids import NodeId
+from stackd.base.records import Pairs, Record
+from stackd.engine.state.declaration import DeclaredNode
+from stackd.engine.state.values import Change, FileKey, Principal
+
+
+class ClusterChanges(Record):
+    """The part of a deployment that applies a cluster file.
+
+    - `commands`: ordinary inputs, each with the path of the entry that it is for.
+    - `owned`: the paths of all entries.
+    - `base`: their fingerprints when the commands were chosen.
+    - `history`: the changes to list in the revision.
+    """
+
+    commands: tuple[tuple[str, Record], ...]
+    nodes: tuple[DeclaredNode, ...]
+    owned: tuple[str, ...]
+    base: Pairs
+    history: tuple[Change, ...] = ()
+
+
+class BindNode(Record):
+    """Command to make a node the one that the cluster file calls `name`, and give it that entry's labels."""
+
+    needs_level: ClassVar[int] = 7
+
+    id: NodeId
+    name: str
+    principal: Principal
+
+
+class AddRecoveryKey(Record):
+    """Command to make `key` the current key for the secrets of the cluster file."""
+
+    needs_level: ClassVar[int] = 7
+
+    key: FileKey
+    principal: Principal

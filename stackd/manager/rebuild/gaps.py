@@ -1,0 +1,192 @@
+"""Compares a cluster with a trial of its rebuild, for `stackd plan --rebuild`. No I/O."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
+from stackd.api.views import rfc3339
+from stackd.engine.state.declared_entries import declaration, managing_source
+from stackd.engine.state.model import Service, Source
+from stackd.engine.state.status import Volume
+from stackd.engine.state.view import View
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.deploy.sops import identities
+from stackd.manager.rebuild.export import exported_entries
+from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
+from stackd.manager.sources.cluster_file.draft import own_differences
+from stackd.manager.sources.cluster_file.losses import shortfalls
+from stackd.security.sops.cluster_secrets import open_cluster_file
+from stackd.spec.cluster_file.keys import SOURCES, Entries
+from stackd.spec.cluster_file.write import HIDDEN, differences
+from stackd.spec.shorthand import image_with_tag
+from stackd.spec.stack import MountType
+
+_EXPORT = "run `stackd cluster export DIR --force`, and commit the result"
+_SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/")
+_LOGIN_OPTIONS = {"ssh key": "--ssh-key FILE --known-hosts FILE", "token": "--token-file FILE", "CA certificate": "--ca FILE"}
+
+
+def rebuild_plan(live: View, trial: RebuildTrial, snapshots: Snapshots, sealer: BlobSealer) -> RebuildPlanView:
+    """Return what the cluster `live` has and its rebuild would lack."""
+    source, entries = managing_source(live), exported_entries(live, sealer)
+    copies = sorted((one for one in live.volumes.values() if _has_data(live, one)), key=lambda one: one.key)
+    data = {copy: _data_gap(live, trial, copy) for copy in copies}
+    is_file_refused = source is not None and not declaration(trial.configured).owned
+    gaps = (
+        *(() if is_file_refused else _file_gaps(live, snapshots, entries, sealer)),
+        *(() if is_file_refused else _entry_gaps(entries, exported_entries(trial.configured, sealer))),
+        *_source_gaps(live, trial, snapshots),
+        *_service_gaps(live, trial),
+        *filter(None, data.values()),
+    )
+    restored = [
+        RestoredVolumeView(name=copy.name, target=copy.backup.target, backed_up_at=rfc3339(copy.backup.at))
+        for copy, gap in data.items()
+        if gap is None and copy.backup is not None
+    ]
+    return RebuildPlanView(
+        gaps=tuple(dict.fromkeys(gaps)),
+        volumes=tuple(restored),
+        notes=tuple(_notes(live)),
+        command=_command(source) if source is not None else "",
+        recovery_key="".join(key.recipient for key in declaration(live).recovery_keys[-1:]),
+    )
+
+
+def _gap(kind: GapKind, subject: str, why: str, fix: str) -> GapView:
+    return GapView(kind=kind, subject=subject, why=why, fix=fix)
+
+
+def _file_gaps(live: View, snapshots: Snapshots, entries: Entries, sealer: BlobSealer) -> Iterator[GapView]:
+    """Yield what is wrong with the cluster file as a whole, and with the entry of its own source."""
+    keys = declaration(live).recovery_keys
+    if (source := managing_source(live)) is None:
+        if not keys:
+            yield _gap(GapKind.KEY, "recovery key", "the cluster has none", "run `stackd secret keygen --recovery FILE`")
+        fix = "run `stackd cluster export DIR`, commit it, and add DIR with `stackd source add --manage-cluster`"
+        yield _gap(GapKind.CLUSTER, "cluster file", "no source manages the cluster", fix)
+    elif isinstance(snapshot := snapshots[source.name], SourceSnapshot) and snapshot.cluster_file is not None:
+        path = f"sources.{source.name}"
+        declared = open_cluster_file(snapshot.cluster_file, identities(keys, sealer)).get(path)
+        lost = own_differences(declared or SOURCES.default, entries[path])
+        if lost := lost + (["name"] if declared is None and snapshot.stacks else []):
+            yield _gap(GapKind.ENTRY, path, f"the cluster file lacks its {', '.join(lost)}", _EXPORT)
+
+
+def _entry_gaps(live: Entries, rebuilt: Entries) -> Iterator[GapView]:
+    for path, value in live.items():
+        found = list(differences(path, value, rebuilt.get(path)))
+        if any(f"{path}.{one.key}".rstrip(".").endswith(".age_keys") for one in found):
+            yield _gap(GapKind.KEY, path, "the cluster file lacks this key for the stacks' encrypted files", _EXPORT)
+        elif path not in rebuilt:
+            yield _gap(GapKind.ENTRY, path, "it is not in the cluster file", _EXPORT)
+        elif found:
+            why = "; ".join(f"{one.key or 'it'} would be {one.after}, not {one.before}" for one in found)
+            yield _gap(GapKind.ENTRY, path, why.replace(f"be {HIDDEN}, not {HIDDEN}", "have other content"), _EXPORT)
+
+
+def _source_gaps(live: View, trial: RebuildTrial, snapshots: Snapshots) -> Iterator[GapView]:
+    for name, error in sorted(trial.refusals.items()):
+        stacks = ", ".join(sorted(one.name for one in live.stacks.values() if one.owner.source == name))
+        why = f"{stacks or 'it'} would not be deployed: {f'{error.position}: ' if error.position else ''}{error.message}"
+        lacks_key = error.code == "secret.file.no_key"
+        yield _gap(GapKind.SOURCE, name, why, _EXPORT if lacks_key else error.hint or "correct it in the repository")
+    for name, snapshot in snapshots.items():
+        if isinstance(snapshot, SourceSnapshot) and (used := sorted(key for key, value in snapshot.variables.items() if value)):
+            why = f"it takes {', '.join(used)} from the environment of the leader's daemon"
+            yield _gap(GapKind.SOURCE, name, why, "commit the values in a .env file, or as encrypted secrets")
+    for stack in sorted(live.stacks.values(), key=lambda one: one.name):
+        if stack.name in trial.view.stacks or stack.preview is not None or (owner := stack.owner.source) in trial.refusals:
+            continue
+        if owner in snapshots:
+            why = f"the newest commit of {owner} lacks it, or it would be skipped for an error"
+            yield _gap(GapKind.STACK, stack.name, why, f"run `stackd plan --source {owner}`, and correct its file")
+        else:
+            why = "its files are in a directory on a host" if owner else "it was deployed by hand"
+            yield _gap(GapKind.STACK, stack.name, why, "commit it to a git source, and run `stackd sync SOURCE --adopt`")
+
+
+def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
+    for one in shortfalls(live, trial.view):
+        why = f"it would run {one.running} of {one.wanted} tasks: {one.reason}"
+        yield _gap(GapKind.SERVICE, one.service, why, "add what it waits for to the cluster file")
+    pushed = {image.name for image in live.cluster.images} if live.cluster is not None else set()
+    for service in sorted(filter(lambda one: _is_lasting(live, one), live.services.values()), key=lambda one: one.name):
+        is_extra = (not service.stack or service.stack in trial.view.stacks) and not trial.view.service_named(service.name)
+        if is_extra or service.override:
+            why = "no commit has it" if is_extra else "its changes by hand would be lost"
+            yield _gap(GapKind.SERVICE, service.name, why, "describe it in a stack file, and commit that")
+        if (row := live.specs.get(service.spec)) is None:
+            continue
+        if image_with_tag(image := row.spec.container.image) in pushed:
+            yield _gap(GapKind.IMAGE, image, "it was pushed to the cluster", "push it to a registry, and use that name")
+        for mount in row.spec.container.mounts:
+            is_written = mount.type is MountType.BIND and not (mount.read_only or mount.content)
+            if is_written and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
+                why = f"{service.name} can write to this path of its host, which stackd doesn't back up"
+                yield _gap(GapKind.DATA, mount.source, why, "use a volume with `x-stackd.backup`, or mount it read-only")
+
+
+def _is_lasting(view: View, service: Service | None) -> bool:
+    if service is None or service.removing or service.one_off is not None:
+        return False
+    return (stack := view.stacks.get(service.stack)) is None or stack.preview is None
+
+
+def _has_data(view: View, copy: Volume) -> bool:
+    return bool(copy.since) and any(_is_lasting(view, view.service_named(one.service)) for one in copy.holders)
+
+
+def _data_gap(live: View, trial: RebuildTrial, copy: Volume) -> GapView | None:
+    services = (trial.view.service_named(one.service) or live.service_named(one.service) for one in copy.holders)
+    settings = [one.settings for one in services if one is not None]
+    targets = {one.name for one in cluster.backup_targets} if (cluster := trial.view.cluster) is not None else set()
+    if copy.backup is None or not copy.backup.snapshot:
+        is_scheduled = any(one.backup for one in settings)
+        fix = f"run `stackd volume backup {copy.name}`" if is_scheduled else "add `x-stackd.backup` to its service"
+        return _gap(GapKind.DATA, copy.name, "it has no backup, so its data would be lost", fix)
+    if copy.backup.target not in targets:
+        return _gap(GapKind.DATA, copy.name, f"its backup is in {copy.backup.target}, which the cluster file lacks", _EXPORT)
+    restoring = [one.backup for one in settings if one.backup]
+    if not restoring:
+        fix = "add `x-stackd: {volumes: {when_missing: restore}}` to its service, beside `backup`"
+        return _gap(GapKind.DATA, copy.name, "its backup would have to be restored by hand", fix)
+    if all(one.to not in ("", copy.backup.target) for one in restoring):
+        why = f"its last backup is in {copy.backup.target}, but it would be restored from {restoring[0].to}"
+        return _gap(GapKind.DATA, copy.name, why, f"run `stackd volume backup {copy.name}`")
+    if sum(_has_data(live, one) for one in live.copies_of(copy.name)) > 1:
+        why = "it has different data on several nodes, so a person would have to choose the snapshots"
+        return _gap(GapKind.DATA, copy.name, why, "give each replica a service and a volume of its own")
+    return None
+
+
+def _notes(live: View) -> Iterator[str]:
+    if (cluster := live.cluster) is None:
+        return
+    places = {
+        *(one.location for one in cluster.backup_targets),
+        *(one.location for one in live.sources.values() if not one.node),
+    }
+    for place in sorted(one for one in places if one.startswith(("/", "file:"))):
+        yield f"{place} is a directory: it must outlive the hosts, and be mounted on the new ones"
+    for source in (one for one in live.sources.values() if not one.manages_cluster):
+        if source.needs_approval or source.after:
+            yield f"source {source.name} would wait for {'an approval' if source.needs_approval else source.after}"
+    if live.users:
+        yield f"these users would need new credentials: {', '.join(sorted(one.name for one in live.users.values()))}"
+    if live.certificates:
+        yield "DNS must point to the new entry nodes, and certificates would be issued anew"
+    if cluster.sealed_unlock_key:
+        yield "autolock would be off until `stackd cluster update --autolock`"
+    if cluster.data_path_port:
+        yield f"overlay traffic would use the default port, and not {cluster.data_path_port}"
+
+
+def _command(source: Source) -> str:
+    given = {"--git": source.location, "--ref": source.ref, "--path": source.path}
+    options = [f"{name} {shlex.quote(value)}" for name, value in given.items() if value]
+    options += filter(None, map(_LOGIN_OPTIONS.get, source.credentials.parts if source.credentials else ()))
+    return f"stackd cluster init {' '.join(options)} --manage-cluster --age-key FILE"

@@ -1,0 +1,82 @@
+"""Says how far a rebuild has come, and whether it can go on without a person. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from stackd.api.control.cluster_file import AwaitedNodeView, RebuildProgressView
+from stackd.api.views import ACT, ProblemView, WarningView
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.schedule.data_gate import VOLUME_UNCHECKED
+from stackd.engine.slots.health import service_health
+from stackd.engine.state.declared_entries import unbound_nodes
+from stackd.engine.state.model import Service, Source
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import RevisionState
+from stackd.engine.state.view import View
+from stackd.manager.views.cluster_file import UNBOUND
+
+FAILURES_AWAITED = 5
+"""Number of failed starts after which a task no longer counts as on its way. A few are usual while a database starts."""
+
+
+def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProgressView:
+    """Return the state of the rebuild, given the cluster's list of problems."""
+    health = {one: service_health(view, one) for one in sorted(view.services.values(), key=lambda one: one.name)}
+    unfinished = [service for service, one in health.items() if not one.converged]
+    expected = [one for one in view.sources.values() if _expects_commit(view, one, is_blocked=bool(unfinished))]
+    nodes = tuple(AwaitedNodeView(entry=one.name, role=one.role) for one in unbound_nodes(view))
+    is_crashing = any(task.failures >= FAILURES_AWAITED for one in unfinished for task in view.tasks_of_service(one.id))
+    return RebuildProgressView(
+        lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
+        | {
+            service.name: f"{service.name}: {'ready' if one.converged else one.message or 'starting'}"
+            for service, one in health.items()
+        },
+        is_busy=bool(expected) or any(_is_under_way(view, one) for one in unfinished),
+        has_failed=any(one.error for one in view.source_statuses.values()) or is_crashing or bool(unfinished and not nodes),
+        stacks=tuple(sorted(one.name for one in view.stacks.values())),
+        nodes=nodes,
+        steps=tuple(_steps(view, problems)),
+    )
+
+
+def _expects_commit(view: View, source: Source, *, is_blocked: bool) -> bool:
+    """Return True if a source's first commit is about to be deployed. `is_blocked` means that some service hasn't converged."""
+    status = view.source_statuses.get(source.name)
+    if latest_revision(view, source.name) is not None or source.suspension is not None:
+        return False
+    if status is None:
+        return True
+    upstream = latest_revision(view, source.after) if source.after and not source.after_time_ns else None
+    passing = (RevisionState.CONVERGED,) if is_blocked else (RevisionState.CONVERGED, RevisionState.ROLLING)
+    return upstream is not None and upstream.state in passing and not (status.seen or status.error)
+
+
+def _is_under_way(view: View, service: Service) -> bool:
+    """Return True if a task of the service is starting, doing a job, or waiting for its data to be restored."""
+    for task in (one for one in view.tasks_of_service(service.id) if one.desired <= TaskState.COMPLETE):
+        status = view.status_of(task.id)
+        if not task.node_id and status.reason in ("", VOLUME_UNCHECKED):
+            return True
+        is_due = task.desired >= TaskState.RUNNING or task.failures > 0
+        is_working = status.state < TaskState.RUNNING or (
+            status.state is TaskState.RUNNING and bool(task.iteration or task.failures)
+        )
+        if task.node_id and is_due and is_working and task.failures < FAILURES_AWAITED:
+            return True
+    return False
+
+
+def _steps(view: View, problems: Sequence[ProblemView]) -> Iterator[WarningView]:
+    for one in problems:
+        if one.kind != UNBOUND and (one.level == ACT or one.next):
+            yield WarningView(message=f"{one.what}: {one.why}" if one.why else one.what, hint=one.next)
+    for source in view.sources.values():
+        if source.after and latest_revision(view, source.name) is None:
+            hint = f"wait, or run `stackd approve {source.name} --now`"
+            yield WarningView(message=f"source {source.name} waits until its commit has passed {source.after}", hint=hint)
+    for user in sorted(view.users.values(), key=lambda one: one.name):
+        options = " with the options of its entry" if user.limit or user.oidc else ""
+        hint = f"run `stackd cluster ca user {user.name} --role {user.role}`{options}"
+        yield WarningView(message=f"user {user.name} needs new credentials", hint=hint)

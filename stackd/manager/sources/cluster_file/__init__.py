@@ -1,0 +1,1 @@
+"""The cluster file on the leader: the state as entries, the commands that change them, and what a commit does to them."""

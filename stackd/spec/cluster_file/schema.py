@@ -1,0 +1,49 @@
+"""Generates the JSON schema of the cluster file, for editors."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+from stackd.spec.cluster_file.keys import CLUSTER_FILE, FILE_KINDS, SECTIONS, SETTINGS, Key, Kind
+
+_TYPES: dict[Kind, dict[str, Any]] = {
+    Kind.INTEGER: {"type": "integer", "minimum": 0},
+    Kind.BOOLEAN: {"type": "boolean"},
+    Kind.DURATION: {"type": ["string", "integer"]},
+    Kind.SIZE: {"type": ["string", "integer"]},
+    Kind.PORTS: {"type": ["boolean", "string"], "pattern": "^(on|off|[0-9]+:[0-9]+)$"},
+    Kind.PAIRS: {"type": "object", "additionalProperties": {"type": ["string", "number", "boolean", "null"]}},
+}
+_ONLY_FOR_OPTIONS = re.compile(r" \([^()]*(?:repeatable|`off`|stdin)[^()]*\)| Repeatable\.")
+
+
+def cluster_schema_text() -> str:
+    """Return the schema (draft-07) as JSON."""
+    sections = {
+        name: _property(key)
+        if key is SETTINGS
+        else {"description": key.help, "type": "object", "additionalProperties": _type(key)}
+        for name, key in SECTIONS.items()
+    }
+    schema = {"$schema": "http://json-schema.org/draft-07/schema#", "title": CLUSTER_FILE, **_object(sections)}
+    return json.dumps(schema, indent=2) + "\n"
+
+
+def _object(properties: dict[str, Any]) -> dict[str, Any]:
+    return {"type": "object", "properties": properties, "patternProperties": {"^x-": {}}, "additionalProperties": False}
+
+
+def _property(key: Key) -> dict[str, Any]:
+    description = _ONLY_FOR_OPTIONS.sub("", key.help)
+    if key.kind in FILE_KINDS:
+        description += " The value is a path, or PATH#KEY for one value of an encrypted file."
+    return {"description": description, **({"type": "array", "items": _type(key)} if key.many else _type(key))}
+
+
+def _type(key: Key) -> dict[str, Any]:
+    if key.kind is not Kind.GROUP:
+        return {"enum": key.choices} if key.choices else _TYPES.get(key.kind, {"type": "string"})
+    required = [one.name for one in key.keys if one.required]
+    return _object({one.name: _property(one) for one in key.keys}) | ({"required": required} if required else {})
