@@ -35,7 +35,7 @@ SECTIONS = {
     "Write and deploy stacks": (
         CommandEntry("new", "stacks.new:new", "Create a starter stack file."),
         CommandEntry("validate", "stacks.validate:validate", "Validate stack files."),
-        CommandEntry("schema", "stacks.new:schema", "Print the JSON schema of stack files or source settings."),
+        CommandEntry("schema", "stacks.new:schema", "Print the JSON schema of stack, settings or cluster files."),
         CommandEntry("plan", "stacks.plan:plan", "Preview the changes that an apply would make."),
         CommandEntry("apply", "stacks.apply:apply", "Deploy stack files and wait for them to converge."),
     ),

@@ -21,6 +21,7 @@ class SourcesView(Message, frozen=True, kw_only=True):
 
     items: tuple[SourceView, ...]
     has_environments: bool = False
+    has_cluster_files: bool = False
 
 
 class PutSourceRequest(Message, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackFile
-from stackd.posting.plan_facts import rollout_notes, task_effect
+from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
 from stackd.posting.render import code_block
 from stackd.spec.changes import file_key, format_change
@@ -108,7 +108,16 @@ def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackF
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
     """Format the result of `stackd plan` as text. Unchanged services are only counted."""
     blocks = [_service_block(service, every_step) for service in plan.services if service.action != "unchanged"]
-    return "\n".join((*_commit_lines(plan), *blocks, *warning_lines(plan.warnings), *_deferrals(plan), summary(plan)))
+    return "\n".join(
+        (
+            *_commit_lines(plan),
+            *entry_lines(plan.cluster),
+            *blocks,
+            *warning_lines(plan.warnings),
+            *_deferrals(plan),
+            summary(plan),
+        )
+    )
 
 
 def _commit_lines(plan: PlanView) -> list[str]:
@@ -133,7 +142,14 @@ def plan_markdown(plan: PlanView, notes: Iterable[str] = ()) -> str:
     numbers and the names of services are outside of code blocks.
     """
     refusal = [plan.refused] if plan.refused else []
-    general = [*refusal, *warning_lines(plan.warnings), *_commit_lines(plan), *_deferrals(plan), *notes]
+    general = [
+        *refusal,
+        *entry_lines(plan.cluster),
+        *warning_lines(plan.warnings),
+        *_commit_lines(plan),
+        *_deferrals(plan),
+        *notes,
+    ]
     parts = [f"**{'Refused:' if plan.refused else summary(plan)}**"]
     parts += [code_block("\n".join(general).split("\n"))] if general else []
     for service in plan.services:
@@ -147,6 +163,7 @@ def summary(plan: PlanView) -> str:
     if plan.refused:
         return f"Refused: {plan.refused}"
     counts = Counter("update" if service.action == "scale" else service.action for service in plan.services)
+    counts.update(entry.action for entry in plan.cluster)
     parts = [f"{counts[action]} to {action}" for action in ("create", "update", "remove") if counts[action]]
     parts += [f"{counts['unchanged']} unchanged"] if counts["unchanged"] else []
     blocked = sum(1 for service in plan.services if service.blocked)

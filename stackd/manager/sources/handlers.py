@@ -88,7 +88,7 @@ class SourceHandlers:
 
     @handles(api.SOURCES)
     async def sources(self, request: Empty, caller: Caller) -> api.SourcesView:
-        return api.SourcesView(items=self._views(), has_environments=True)
+        return api.SourcesView(items=self._views(), has_environments=True, has_cluster_files=True)
 
     @handles(api.PUT_SOURCE)
     async def put_source(self, request: api.PutSourceRequest, caller: Caller) -> SourceView:

@@ -19,7 +19,9 @@ def open_cluster_file(file: ClusterFile, identities: Sequence[str]) -> Entries:
         encrypted = EncryptedFile(secret.data, secret.path)
         if (key := encrypted.data_key(identities)) is None:
             message = f"it is encrypted for {', '.join(encrypted.metadata.recipients[:3])}, and not for the recovery key"
-            hint = "pass its key with --age-key, or run `stackd secret encrypt --recovery` on the file"
+            hint = (
+                "pass its key to --age-key or `stackd secret keygen --recovery`, or run `stackd secret encrypt --recovery FILE`"
+            )
             raise StackdError("secret.file.no_key", message, hint=hint)
         return secret_value(encrypted, key, secret.key)
 

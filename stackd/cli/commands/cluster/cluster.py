@@ -14,12 +14,14 @@ from stackd.api.views import ClusterInfoView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.ingress_options import ingress_options
+from stackd.cli.commands.key_options import key_option
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.input_files import read_limited
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import DURATION, SIZE, example, host_option, output_option
+from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.cluster import format_cluster_info, format_settings, format_unlock_key
 from stackd.cli.render.formats import document
+from stackd.spec.cluster_file.keys import SETTINGS
 
 _NO_LEADER = "manager.no_leader"
 _LOST_QUORUM_HINT = (
@@ -39,6 +41,7 @@ _NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.l
         "leave": "stackd.cli.commands.cluster.join:leave",
         "info": "stackd.cli.commands.cluster.cluster:info",
         "update": "stackd.cli.commands.cluster.cluster:update",
+        "export": "stackd.cli.commands.cluster.export:export",
         "notify": "stackd.cli.commands.cluster.notify:notify",
         "ca": "stackd.cli.commands.cluster.ca:ca",
         "unlock": "stackd.cli.commands.cluster.unlock:unlock",
@@ -95,76 +98,30 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --acme-email ops@example.com",
     )
 )
-@click.option(
-    "--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or recovers (0 to disable)."
-)
-@click.option("--audit-days", type=click.IntRange(1, 3650), metavar="N", help="Number of days to keep audit log entries.")
-@click.option("--history", type=int, metavar="N", help="Number of task records to keep per slot.")
-@click.option(
-    "--default-addr-pool",
-    "pools",
-    multiple=True,
-    metavar="CIDR",
-    help="Address pool for the subnets of new networks (repeatable; replaces the current pools).",
-)
-@click.option("--default-addr-pool-mask-length", "mask_length", type=int, metavar="BITS", help="Prefix length of new subnets.")
-@click.option("--cert-expiry", type=DURATION, help="Validity period of newly issued node certificates.")
+@key_option(SETTINGS["rebalance"])
+@key_option(SETTINGS["audit_days"], type=click.IntRange(1, 3650))
+@key_option(SETTINGS["history"])
+@key_option(SETTINGS["addresses"]["pools"], "pools")
+@key_option(SETTINGS["addresses"]["mask_length"], "mask_length")
+@key_option(SETTINGS["cert_expiry"])
 @click.option("--autolock/--no-autolock", default=None, help="Require the unlock key to start a manager.")
-@click.option(
-    "--allow-add",
-    "allow",
-    multiple=True,
-    metavar="PATH",
-    help=(
-        "Allow stacks from git or from users with the deployer role to use a host path; "
-        "`host` allows all host access (repeatable)."
-    ),
-)
-@click.option(
-    "--backup-to", metavar="TARGET", help="Backup target for scheduled backups of the cluster state (`off` to disable)."
-)
-@click.option("--backup-schedule", metavar="CRON", help='Backup schedule, in UTC (default: "0 4 * * *").')
-@click.option(
-    "--notify",
-    multiple=True,
-    metavar="SECRET",
-    help=(
-        "Send notifications of all cluster problems to the URL in this secret "
-        "(repeatable; replaces the current targets; `off` to disable)."
-    ),
-)
-@click.option(
-    "--pushed-image-retention",
-    type=DURATION,
-    help="Remove pushed images after this time, such as 720h, unless a service or rollback needs them (default: 0, keep all).",
-)
-@click.option("--log-retention", type=DURATION, help="Time to keep the logs of removed tasks (default: 7d; 0 keeps none).")
-@click.option("--log-max-size", type=SIZE, help="Disk space for the logs of removed tasks on each node (default: 1g).")
+@key_option(SETTINGS["allow"], "allow")
+@key_option(SETTINGS["backup"]["to"])
+@key_option(SETTINGS["backup"]["schedule"])
+@key_option(SETTINGS["notify"])
+@key_option(SETTINGS["pushed_image_retention"])
+@key_option(SETTINGS["log_retention"])
+@key_option(SETTINGS["log_max_size"])
 @click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="Remove an allowed host path (repeatable).")
-@click.option(
-    "--acme-email",
-    metavar="ADDRESS",
-    help="Enable ACME certificates for public host names with this contact address, and accept the CA's terms (`off` to "
-    "disable).",
-)
-@click.option("--acme-directory", default="", metavar="URL", help="ACME directory URL (default: Let's Encrypt).")
-@click.option("--acme-roots", type=click.File("rb"), help="Additional root certificates to trust for the ACME server.")
-@click.option("--acme-eab-kid", default="", metavar="ID", help="Key ID for a CA that requires external account binding.")
-@click.option("--acme-eab-key-file", type=click.File("rb"), help="File with the HMAC key for --acme-eab-kid (- for stdin).")
-@click.option(
-    "--acme-challenge",
-    type=click.Choice(("http-01", "tls-alpn-01", "dns-01")),
-    help="ACME challenge type, validated on port 80, on port 443 or in DNS respectively (default: http-01).",
-)
-@click.option(
-    "--acme-dns", metavar="PROVIDER", help="DNS provider for dns-01 and wildcard names, such as cloudflare (`off` to remove)."
-)
-@click.option("--acme-dns-secret", default="", metavar="NAME", help="Secret with that provider's options (default: acme-dns).")
-@click.option(
-    "--acme-hook",
-    metavar="PROGRAM",
-    help="Program that updates DNS records for dns-01 and wildcard names; must exist on all managers (`off` to remove).",
-)
+@key_option(SETTINGS["acme"]["email"])
+@key_option(SETTINGS["acme"]["directory"], default="")
+@key_option(SETTINGS["acme"]["roots"], type=click.File("rb"))
+@key_option(SETTINGS["acme"]["eab_kid"], default="")
+@key_option(SETTINGS["acme"]["eab_key"], type=click.File("rb"))
+@key_option(SETTINGS["acme"]["challenge"])
+@key_option(SETTINGS["acme"]["dns"])
+@key_option(SETTINGS["acme"]["dns_secret"], default="")
+@key_option(SETTINGS["acme"]["hook"])
 @ingress_options
 @output_option("table", "json")
 @host_option

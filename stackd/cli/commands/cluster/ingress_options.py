@@ -11,39 +11,22 @@ import click
 
 from stackd.api.control.service import IngressRequest
 from stackd.base.errors import StackdError
+from stackd.cli.commands.key_options import key_option
 from stackd.cli.core.input_files import read_path
 from stackd.spec import shorthand
+from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
 from stackd.spec.routing.traefik_middlewares import labels_of_configuration, middlewares_in
 
 _OPTIONS = (
-    click.option(
-        "--trusted-proxy-add",
-        multiple=True,
-        metavar="CIDR",
-        help="Trust the X-Forwarded-* headers from a CDN or load balancer in this network (repeatable).",
-    ),
+    key_option(SETTINGS["ingress"]["trusted_proxies"]),
     click.option("--trusted-proxy-rm", multiple=True, metavar="CIDR", help="Remove a trusted proxy network (repeatable)."),
-    click.option(
-        "--middlewares",
-        multiple=True,
-        metavar="FILE",
-        help=(
-            "Traefik dynamic configuration (YAML or TOML) with middlewares that any HTTP route may use "
-            "(repeatable; replaces the current ones; `off` to remove them)."
-        ),
-    ),
-    click.option(
-        "--default-rule",
-        metavar="RULE",
-        help="Traefik's defaultRule, for routers without a rule. It applies from each service's next change ('' removes it).",
-    ),
-    click.option(
-        "--access-log/--no-access-log", default=None, help="Log each HTTP request to access.log on the entry (ingress) nodes."
-    ),
-    click.option("--header-limit", metavar="SIZE", help="Largest size of a request's or response's headers (default: 56k)."),
+    key_option(SETTINGS["ingress"]["middlewares"], multiple=True),
+    key_option(SETTINGS["ingress"]["default_rule"]),
+    key_option(SETTINGS["ingress"]["access_log"], default=None),
+    key_option(SETTINGS["ingress"]["header_limit"], type=str),
 )
 
 

@@ -54,6 +54,7 @@ _ADVERTISE = click.option(
     epilog=example(
         "stackd cluster init",
         "stackd cluster init --git https://git.example.org/ops.git --path stacks",
+        "stackd cluster init --git https://git.example.org/ops.git --path cluster --manage-cluster --age-key recovery.txt",
         "stackd cluster init --listen-addr 10.0.0.1:2377 --advertise-addr 203.0.113.7",
     )
 )
@@ -63,6 +64,16 @@ _ADVERTISE = click.option(
 @click.option("--ca-key", metavar="FILE", help="Private key (PEM) for --ca-cert.")
 @click.option("--git", metavar="URL", help="Git repository to deploy from, registered as a git source named main.")
 @repository_options
+@click.option("--age-key", metavar="FILE", help="With --manage-cluster, the file with the recovery key (- for stdin).")
+@click.option(
+    "--node",
+    "entry",
+    default="",
+    metavar="NAME",
+    help="This node's entry in the cluster file (default: the only one, or the host name).",
+)
+@click.option("--detach", is_flag=True, help="With --manage-cluster, don't wait for the stacks and their data.")
+@click.option("--timeout", type=DURATION, help="With --manage-cluster, the maximum time to wait (default: no limit).")
 @output_option("table", "json")
 @local_host_option
 @pass_invocation
@@ -74,15 +85,24 @@ def init(
     ca_key: str | None,
     git: str | None,
     source_options: dict[str, Any],
+    age_key: str | None,
+    entry: str,
+    detach: bool,
+    timeout: Duration | None,
 ) -> None:
     """Initialize a cluster.
 
     This node becomes the first manager. `stackd daemon` or `stackd up` must be running on it; existing stacks keep running.
+
+    With --manage-cluster, the cluster is rebuilt from the repository's cluster file: its settings, sources, stacks and data.
+    This approves the newest commit. The command ends with the URLs, and with what still needs a person.
     """
     if bool(ca_cert) != bool(ca_key):
         raise click.UsageError("--ca-cert and --ca-key must be used together")
     if source_options and not git:
         raise click.UsageError("--ref, --path, --interval and the other repository options require --git")
+    if (age_key or entry or detach or timeout is not None) and not source_options.get("manages_cluster"):
+        raise click.UsageError("--age-key, --node, --detach and --timeout require --manage-cluster")
     if git:
         git = absolute_location(git)
         check_repository(git, source_options)
@@ -92,6 +112,12 @@ def init(
         root=read_file_or_stdin(ca_cert) if ca_cert else b"",
         key=read_file_or_stdin(ca_key) if ca_key else b"",
     )
+    if git and source_options.get("manages_cluster"):
+        from stackd.cli.commands.cluster.rebuild import prepare_rebuild, run_rebuild  # lazy: it loads the git reader
+
+        rebuild = prepare_rebuild(git, source_options, age_key, entry)
+        run_rebuild(invocation, request, rebuild, None if detach else timeout or Duration(0))
+        return
     with invocation.local_daemon() as daemon:
         if git:
             _check_no_main_source(daemon)
@@ -205,18 +231,25 @@ def _progress_line(local_node: LocalNodeView, *, ready: bool) -> str:
 @click.command(epilog=example("stackd cluster join-token worker", "stackd cluster join-token --rotate manager"))
 @click.argument("role", type=click.Choice([one.value for one in Role]))
 @click.option("--rotate", is_flag=True, help="Rotate the join token; the old token stops working.")
+@click.option(
+    "--node", "entry", default="", metavar="NAME", help="Print a token that binds one node to this entry of the cluster file."
+)
 @click.option("-q", "--quiet", is_flag=True, help="Only print the token.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> None:
+def join_token(invocation: Invocation, role: str, rotate: bool, entry: str, quiet: bool) -> None:
     """Print the command for joining the cluster.
 
     Keep join tokens secret: a manager token gives access to the cluster's keys.
     """
-    request = JoinTokenRequest(role=Role(role))
+    if rotate and entry:
+        raise click.UsageError("--rotate cannot be combined with --node; it also ends the tokens of all entries")
+    request = JoinTokenRequest(role=Role(role), entry=entry)
     with invocation.daemon() as daemon:
         response: JoinTokenResponse = daemon.call(ROTATE_TOKEN, request) if rotate else daemon.call(JOIN_TOKEN, request)
+    if response.entry != entry:
+        raise Refused("cluster.upgrading", "cannot use --node: the leader runs an older version", hint="upgrade all managers")
     if invocation.as_json:
         click.echo(document("JoinToken", {"role": role, "token": response.token, "addresses": response.addresses}))
     elif quiet:

@@ -9,6 +9,7 @@ import click
 import msgspec
 
 from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest, ambiguous_node_error
+from stackd.api.control.cluster_file import BIND_NODE, PLAN_LABELS, BindNodeRequest, PlanLabelsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest
 from stackd.api.control.service import NODES, TASKS, VERSION, VOLUMES, ListRequest
 from stackd.api.node import LOCAL_NODE
@@ -16,8 +17,11 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.numbers import whole_number
+from stackd.base.records import pairs
 from stackd.base.time import Duration
+from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import parse_key_values
+from stackd.cli.core.confirm import confirm
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
@@ -30,6 +34,7 @@ from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, Role
+from stackd.spec.cluster_file.keys import SECTIONS
 
 SELF = "self"
 """Node name that refers to the node handling the request, as in Docker."""
@@ -112,15 +117,11 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 )
 @click.option("--label-add", "labels", multiple=True, metavar="KEY[=VALUE]", help="Add or replace a label (repeatable).")
 @click.option("--label-rm", "labels_removed", multiple=True, metavar="KEY", help="Remove a label (repeatable).")
+@key_option(SECTIONS["nodes"]["entry"])
 @click.option(
-    "--entry",
-    metavar="on|off|HTTP:HTTPS",
-    help=(
-        "Make this an entry (ingress) node, which proxies HTTP and HTTPS to services on ports 80 and 443, "
-        "or on the given ports."
-    ),
+    "--bind", default="", metavar="ENTRY", help="Bind the node to this entry of the cluster file, which sets its labels."
 )
-@click.option("--yes", is_flag=True, help="Don't ask for confirmation if draining stops services with data on the node.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation if a drain or a change of labels stops services.")
 @wait_options
 @host_option
 @pass_invocation
@@ -132,6 +133,7 @@ def update(
     labels: tuple[str, ...],
     labels_removed: tuple[str, ...],
     entry: str | None,
+    bind: str,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -143,7 +145,7 @@ def update(
     if entry is not None:
         _check_entry(entry)
         labels, labels_removed = (*labels, f"{ENTRY_LABEL}={entry}"), tuple({*labels_removed} - {ENTRY_LABEL})
-    if not (availability or role or labels or labels_removed):
+    if not (availability or role or labels or labels_removed or bind):
         raise click.UsageError("nothing to update: specify --availability, --role, --label-add, --label-rm or --entry")
     with invocation.daemon() as daemon:
         current = _find_node(daemon, name)
@@ -157,6 +159,11 @@ def update(
             labels=parse_key_values(labels),
             labels_removed=labels_removed,
         )
+        if labels or labels_removed or bind:
+            change = PlanLabelsRequest(node=current.id, labels=pairs(request.labels), labels_removed=labels_removed, entry=bind)
+            _confirm_labels(invocation, daemon, change, yes=yes)
+        if bind:
+            daemon.call(BIND_NODE, BindNodeRequest(node=current.id, entry=bind))
         waiter = _NodeWaiter(invocation, daemon, timeout)
         changed = daemon.call(UPDATE_NODE, request)
         if not detach and availability == Availability.DRAIN:
@@ -171,6 +178,19 @@ def _check_entry(value: str) -> None:
     ports = [int(part) for part in value.split(":") if whole_number(part) is not None]
     if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
         raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")
+
+
+def _confirm_labels(invocation: Invocation, daemon: Daemon, change: PlanLabelsRequest, *, yes: bool) -> None:
+    """Warn of what a change of labels would stop, and ask on a terminal. A failed forecast doesn't prevent the change."""
+    try:
+        losses = daemon.call(PLAN_LABELS, change).lines
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            click.echo(f"warning: cannot predict the effect of the labels: {error.message}", err=True)
+        return
+    if losses:
+        click.echo("\n".join(f"warning: {one}" for one in losses), err=True)
+        confirm(invocation, "Change the labels anyway?", yes=yes)
 
 
 def _print_drain_forecast(daemon: Daemon, target: NodeView) -> None:

@@ -9,7 +9,9 @@ from typing import Any
 
 import click
 
+from stackd.cli.commands.key_options import key_option
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.spec.cluster_file.keys import USERS
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,25 +28,12 @@ class Restrictions:
 
 
 _OPTIONS = (
-    click.option(
-        "--stacks", multiple=True, metavar="PATTERNS", help="Limit the user to these stacks, such as 'shop,shop-pr-*'."
-    ),
-    click.option(
-        "--hosts",
-        multiple=True,
-        metavar="PATTERNS",
-        help="Host names that the user's stacks may serve, such as '*.pr.example.com'.",
-    ),
-    click.option("--allow", multiple=True, metavar="PATH", help="Host directory that the user's stacks may mount. Repeatable."),
-    click.option(
-        "--decrypt",
-        is_flag=True,
-        help="Let the user's stacks use SOPS-encrypted files. All stacks share one key, so this includes other stacks' files.",
-    ),
-    click.option(
-        "--issuer", metavar="URL", help="Let CI jobs log in with an OIDC token of this issuer, instead of a stored key."
-    ),
-    click.option("--claim", multiple=True, metavar="NAME=VALUE", help="Claim that the OIDC token must have. Repeatable."),
+    key_option(USERS["stacks"]),
+    key_option(USERS["hosts"]),
+    key_option(USERS["allow"]),
+    key_option(USERS["decrypt"], is_flag=True),
+    key_option(USERS["issuer"]),
+    key_option(USERS["claims"]),
 )
 
 

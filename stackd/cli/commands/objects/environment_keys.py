@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from stackd.api.control.environment_keys import BIND_KEY, ENVIRONMENT_KEYS, BindKeyRequest, EnvironmentKeyView
+from stackd.api.control.environment_keys import BIND_KEY, ENVIRONMENT_KEYS, BindKeyRequest, EnvironmentKeys, EnvironmentKeyView
 from stackd.api.control.service import FILE_KEYS
 from stackd.api.rpc.method import Empty
 from stackd.api.views import FileKeyView
@@ -14,6 +14,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document, table
+from stackd.engine.state.declaration import RECOVERY
 
 environment_option = click.option(
     "--environment", default="", metavar="NAME", help="Use this environment's key instead of the cluster's."
@@ -21,20 +22,26 @@ environment_option = click.option(
 
 
 def public_keys(daemon: Daemon) -> dict[str, tuple[FileKeyView, ...]]:
-    """Return the public keys of each environment, newest first. Those of the whole cluster are under ""."""
+    """Return the public keys of each environment, newest first. Those of the whole cluster are under "", and the recovery keys
+    under RECOVERY.
+    """
     try:
-        environments = daemon.call(ENVIRONMENT_KEYS, Empty()).items
+        found = daemon.call(ENVIRONMENT_KEYS, Empty())
     except StackdError as error:
         if error.code != "api.method.unknown":
             raise
-        environments = ()  # an older manager has none
-    return {"": daemon.call(FILE_KEYS, Empty()).items} | {one.name: one.keys for one in environments}
+        found = EnvironmentKeys(items=())  # an older manager has none
+    return {"": daemon.call(FILE_KEYS, Empty()).items, RECOVERY: found.recovery} | {one.name: one.keys for one in found.items}
 
 
 def current_key(found: Sequence[FileKeyView], environment: str) -> str:
     """Return the key for which new files are encrypted. Raises Refused("secret.file.no_key") if there is none."""
     if found:
         return found[0].recipient
+    if environment == RECOVERY:
+        raise Refused(
+            "secret.file.no_key", "the cluster has no recovery key", hint="run `stackd secret keygen --recovery FILE`"
+        )
     owner, option = (f"environment {environment}", f" --environment {environment}") if environment else ("cluster", "")
     hint = f"run `stackd secret keygen{option}` to create an encryption key"
     raise Refused("secret.file.no_key", f"the {owner} has no file encryption key", hint=hint)

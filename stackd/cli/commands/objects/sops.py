@@ -15,16 +15,20 @@ from stackd.api.views import FileKeyView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.environment_keys import current_key, environment_option, public_keys
+from stackd.cli.commands.objects.recovery_key import set_up_recovery_key
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
+from stackd.engine.state.declaration import RECOVERY
 
+_KEEP_KEY = "To keep it in git, run `stackd secret keygen --recovery FILE` once, and then `stackd cluster export DIR`."
 _SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {} --for KEY`."
 
 
 @click.command(
     epilog=example(
         "stackd secret keygen",
+        "stackd secret keygen --recovery recovery.txt",
         "stackd secret keygen --environment staging",
         "sops encrypt --in-place --age $(stackd secret keygen --show) db.yaml",
         "stackd secret keygen --import ~/.config/sops/age/keys.txt",
@@ -33,20 +37,30 @@ _SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {}
 @click.option("--show", is_flag=True, help="Print the existing public key; don't create one.")
 @click.option("--new", is_flag=True, help="Create a new key. Files encrypted for older keys can still be decrypted.")
 @click.option("--import", "path", metavar="FILE", help="Import private keys from an `age-keygen` file (- for stdin).")
+@click.option(
+    "--recovery", metavar="FILE", help="Set the recovery key to the one in FILE, which is created if it doesn't exist."
+)
 @environment_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, environment: str) -> None:
+def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, recovery: str | None, environment: str) -> None:
     """Print the cluster's public key for encrypting files.
 
     The first call creates an age key pair. The private key is stored encrypted in the cluster, where every manager can use it.
     Only admins can use an environment's key, until `stackd secret bind` adds sources or users.
+
+    The recovery key is the one that you keep. It opens the cluster file and all files that are encrypted from then on.
     """
     if show + new + (path is not None) > 1:
         raise click.UsageError("--show, --new and --import are mutually exclusive")
+    if recovery is not None and (show or path is not None or environment):
+        raise click.UsageError("--recovery cannot be combined with --show, --import or --environment")
     with invocation.daemon() as daemon:
-        if show:
+        if recovery is not None:
+            set_up_recovery_key(daemon, recovery, replaces=new)
+            found = public_keys(daemon)[RECOVERY]
+        elif show:
             found = public_keys(daemon).get(environment, ())
         elif path is None:
             found = _add_key(daemon, environment, only_first=not new)
@@ -56,8 +70,8 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, envi
             for identity in parse_identities(read_file_or_stdin(path).decode(errors="replace")):
                 found = _add_key(daemon, environment, identity)
     click.echo(list_document("FileKeyList", found) if invocation.as_json else current_key(found, environment))
-    if not (invocation.as_json or show) and path is None:
-        click.echo(f"The private key exists only in this cluster and its backups. {_SECOND_KEY.format('FILE')}", err=True)
+    if not (invocation.as_json or show or recovery) and path is None:
+        click.echo(f"The private key exists only in this cluster and its backups. {_KEEP_KEY}", err=True)
 
 
 def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first: bool = False) -> tuple[FileKeyView, ...]:
@@ -78,10 +92,13 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
 @click.argument("path", metavar="FILE")
 @click.option("--to", metavar="FILE", help="Write to this file instead of encrypting in place.")
 @click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
+@click.option("--recovery", is_flag=True, help="Encrypt a secret of the cluster file: for the recovery key, and no stack.")
 @environment_option
 @host_option
 @pass_invocation
-def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str, ...], environment: str) -> None:
+def encrypt(
+    invocation: Invocation, path: str, to: str | None, others: tuple[str, ...], recovery: bool, environment: str
+) -> None:
     """Encrypt a file in place so that it can be committed to git.
 
     The file is encrypted for the cluster, in SOPS format. In .yaml, .json, .env and .ini files, keys stay readable and each
@@ -98,14 +115,16 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")
+    if recovery and environment:
+        raise click.UsageError("--recovery cannot be combined with --environment")
     target = Path(to or path)
     content = read_file_or_stdin(path)
-    data, recipients = encrypt_for_recipients(invocation, content, target, others, environment)
+    data, recipients = encrypt_for_recipients(invocation, content, target, others, RECOVERY if recovery else environment)
     if data != content or to is not None:
         replace_file(target, data)
     print_env_warnings(content, target)
     click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
-    if len(recipients) == 1:
+    if len(recipients) == 1 and not recovery:
         click.echo(f"If this one key is lost, nobody can read the file. {_SECOND_KEY.format(target)}", err=True)
 
 

@@ -25,6 +25,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import current_key, public_keys
 from stackd.cli.core.input_files import read_path
 from stackd.cli.core.invocation import Invocation
+from stackd.engine.state.declaration import RECOVERY
 from stackd.security import age
 from stackd.security.sops.env_warnings import env_file_warnings, escaped_newline_warnings
 from stackd.security.sops.file import EncryptedFile, encrypt
@@ -45,7 +46,7 @@ def encryption_policy(invocation: Invocation, path: Path, environment: str = "",
     """Return the age public keys to encrypt the file `path` for, and the rules for which of its values to encrypt.
 
     The nearest `.sops.yaml` decides. Without a rule there, a file keeps its `existing` recipients and gets their newest keys,
-    or else the cluster's. `environment` replaces all keys that the cluster holds with its own.
+    or else the cluster's. `environment` replaces all keys that the cluster holds with its own. The recovery key is added.
     """
     rule = _creation_rule(path)
     if rule is not None and not environment:
@@ -55,11 +56,16 @@ def encryption_policy(invocation: Invocation, path: Path, environment: str = "",
     owners = {key.recipient: name for name, found in held.items() for key in found}
     names = [environment] if environment else [owners[one] for one in existing if one in owners] or [""]
     current = [current_key(held.get(name, ()), name) for name in names]
-    if rule is not None and {owners[one] for one in rule.recipients if one in owners} != {environment}:
+    if rule is not None and {owners[one] for one in rule.recipients if one in owners} - ({RECOVERY} - {environment}) != {
+        environment
+    }:
         message = f"cannot encrypt {path} only for {environment}: its rule in {FILE} names other keys"
         raise Refused("secret.file.no_key", message, hint=f"add a rule for the file with the key {current[0]}")
+    recovery = (key.recipient for key in held[RECOVERY][:1])
     kept = (one for one in existing if not (environment and one in owners))
-    return rule or CreationRule(tuple(dict.fromkeys((*kept, *current))), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX))
+    return rule or CreationRule(
+        tuple(dict.fromkeys((*kept, *current, *recovery))), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
+    )
 
 
 def _creation_rule(path: Path) -> CreationRule | None:

@@ -12,64 +12,34 @@ from typing import Any
 import click
 
 from stackd.base.time import Duration
+from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.core.options import DURATION, normalize_host_paths, reject_empty
+from stackd.cli.core.options import normalize_host_paths, reject_empty
+from stackd.spec.cluster_file.keys import SOURCES
 
 _OPTIONS = (
-    click.option("--ref", metavar="REF", help="Branch, tag or commit (default: the repository's HEAD)."),
-    click.option("--path", metavar="PATH", help="Directory inside the repository."),
+    key_option(SOURCES["ref"]),
+    key_option(SOURCES["path"]),
+    key_option(SOURCES["environment"], callback=reject_empty),
+    key_option(SOURCES["suffix"], callback=reject_empty),
+    key_option(SOURCES["after"], callback=reject_empty),
+    key_option(SOURCES["after_time"]),
+    key_option(SOURCES["interval"]),
+    key_option(SOURCES["ssh_key"]),
+    key_option(SOURCES["known_hosts"]),
+    key_option(SOURCES["token"]),
+    key_option(SOURCES["username"]),
+    key_option(SOURCES["allow"], "allowed", callback=normalize_host_paths),
+    key_option(SOURCES["approval"]),
+    key_option(SOURCES["signers"]),
+    key_option(SOURCES["on_failure"]),
+    key_option(SOURCES["hook_secret"]),
+    key_option(SOURCES["ca"], "authority"),
     click.option(
-        "--environment",
-        metavar="NAME",
-        callback=reject_empty,
-        help="Environment, such as staging. Its files stack.NAME.yaml and .env.NAME are merged into each stack.",
+        "--manage-cluster/--no-manage-cluster",
+        default=None,
+        help="Apply the repository's .stackd-cluster.yaml. Commits then need an admin's approval, or --signers.",
     ),
-    click.option("--suffix", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."),
-    click.option(
-        "--after",
-        metavar="SOURCE",
-        callback=reject_empty,
-        help=(
-            "Deploy only commits that the git source SOURCE (such as staging) has deployed successfully, "
-            "with the same image digests."
-        ),
-    ),
-    click.option(
-        "--after-time",
-        type=DURATION,
-        help="Time for which a commit must first stay healthy on the git source given by --after (default: 0).",
-    ),
-    click.option("--interval", type=DURATION, help="Interval between polls of the repository (default: 30s)."),
-    click.option("--ssh-key", metavar="FILE", help="SSH private key without a passphrase. Requires --known-hosts."),
-    click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`."),
-    click.option("--token-file", metavar="FILE", help="File with the HTTPS password or token (- for stdin)."),
-    click.option(
-        "--username", metavar="NAME", help="Username for the token (default: the one in the URL, else a placeholder)."
-    ),
-    click.option(
-        "--allow",
-        "allowed",
-        multiple=True,
-        metavar="PATH",
-        callback=normalize_host_paths,
-        help=(
-            "Host path that stacks from this repository may use; `host` allows all host access "
-            "(repeatable; default: the cluster setting)."
-        ),
-    ),
-    click.option(
-        "--approval",
-        type=click.Choice(("automatic", "manual")),
-        help="Deploy commits automatically (default), or only after `stackd approve`.",
-    ),
-    click.option("--signers", metavar="FILE", help="Only deploy commits signed with one of the SSH or PGP keys in FILE."),
-    click.option(
-        "--on-failure",
-        type=click.Choice(("keep", "revert")),
-        help="Keep a commit that fails to deploy (default), or revert to the last successfully deployed commit.",
-    ),
-    click.option("--hook-secret-file", metavar="FILE", help="File with the webhook secret."),
-    click.option("--ca", "authority", metavar="FILE", help="CA certificate (PEM) of a git server that uses a private CA."),
 )
 
 _NAMES = (
@@ -90,6 +60,7 @@ _NAMES = (
     "signers",
     "on_failure",
     "allowed",
+    "manage_cluster",
 )
 
 
@@ -126,6 +97,7 @@ def _request_fields(
     signers: str | None,
     on_failure: str | None,
     allowed: tuple[str, ...],
+    manage_cluster: bool | None,
 ) -> dict[str, Any]:
     from stackd.gitops.credentials import Credentials
 
@@ -136,7 +108,7 @@ def _request_fields(
         "environment": environment,
         "suffix": suffix,
     }
-    source_options |= {"after": after, "after_time_ns": after_time}
+    source_options |= {"after": after, "after_time_ns": after_time, "manages_cluster": manage_cluster}
     if allowed:
         source_options["allowed"] = allowed
     if approval:

@@ -263,6 +263,9 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
                 f"cannot save source {request.name}: the manager runs an older stackd, which does not support environments"
             )
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+        if request.manages_cluster and not daemon.call(SOURCES, Empty()).has_cluster_files:
+            message = f"cannot save source {request.name}: the manager runs an older stackd, which reads no cluster file"
+            raise Refused("cluster.upgrading", message, hint="upgrade all managers")
         one = daemon.call(PUT_SOURCE, request)
         if not detach and one.suspended is None:
             try:

@@ -9,6 +9,7 @@ import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
+from stackd.spec.cluster_file.schema import cluster_schema_text
 from stackd.spec.schema import schema_text
 from stackd.spec.shorthand import stack_name
 
@@ -81,13 +82,13 @@ def new(name: str, directory: Path | None) -> None:
 
 
 @click.command(epilog=example("stackd schema > stack.schema.json", "stackd schema settings > settings.schema.json"))
-@click.argument("of", type=click.Choice(("stack", "settings")), default="stack")
+@click.argument("of", type=click.Choice(("stack", "settings", "cluster")), default="stack")
 def schema(of: str) -> None:
-    """Print the JSON schema of stack files or source settings.
+    """Print the JSON schema of stack, settings or cluster files.
 
     The schema uses draft-07, and is meant for editors and other tools.
     """
-    click.echo(schema_text(of), nl=False)
+    click.echo(cluster_schema_text() if of == "cluster" else schema_text(of), nl=False)
 
 
 def _write(path: Path, text: str) -> None:

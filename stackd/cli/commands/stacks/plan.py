@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from stackd.api.control.cluster_file import PLAN_REBUILD
 from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import STACKS, PlanRequest
 from stackd.api.control.sources import SOURCES
@@ -30,6 +31,7 @@ from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
+from stackd.cli.render.rebuild import rebuild_text
 from stackd.cli.stack_files import StackFile, read_stacks
 
 
@@ -40,6 +42,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
         "stackd plan -f stacks/ --in-place",
         "stackd plan --source ops --ref new-search",
         "stackd plan --without worker1",
+        "stackd plan --rebuild --exit-code",
     )
 )
 @file_options
@@ -52,6 +55,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
 @click.option(
     "--without", default="", metavar="NODE", help="List the tasks and data that would not recover if this node failed."
 )
+@click.option("--rebuild", is_flag=True, help="List what would not come back from git and backups if all hosts were lost.")
 @click.option("--adopt", is_flag=True, help="Plan as `apply --adopt` would deploy: take over stacks that a git source manages.")
 @click.option("--git", "from_git", is_flag=True, help="Plan new stacks as if they were deployed from git.")
 @in_place_option
@@ -69,6 +73,7 @@ def plan(
     source: str,
     ref: str,
     without: str,
+    rebuild: bool,
     adopt: bool,
     from_git: bool,
     in_place: bool,
@@ -89,10 +94,13 @@ def plan(
     if show_values and invocation.output != "markdown":
         raise click.UsageError("--show-values needs -o markdown; the other formats show all that your role may see")
     is_posted = invocation.output == "markdown" and not show_values
-    if without:
+    if without and rebuild:
+        raise click.UsageError("--without cannot be combined with --rebuild")
+    if without or rebuild:
         if source or has_files or invocation.output == "markdown":
-            raise click.UsageError("--without cannot be combined with --source, stack files or -o markdown")
-        if _print_node_loss(invocation, without) and detailed_exit_code:
+            option = "--rebuild" if rebuild else "--without"
+            raise click.UsageError(f"{option} cannot be combined with --source, stack files or -o markdown")
+        if (_print_rebuild(invocation) if rebuild else _print_node_loss(invocation, without)) and detailed_exit_code:
             ctx.exit(EXIT_CHANGES)
         return
     checkout = (
@@ -162,6 +170,14 @@ def _plan_as_source(
         "warning: the manager runs an older stackd, so the plan lacks the stacks that syncing from git would remove", err=True
     )
     return None
+
+
+def _print_rebuild(invocation: Invocation) -> bool:
+    """Print the predicted result of a rebuild. Return True if anything would not come back."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(PLAN_REBUILD, Empty())
+    click.echo(document("RebuildPlan", found) if invocation.as_json else rebuild_text(found, invocation.now()))
+    return bool(found.gaps)
 
 
 def _print_node_loss(invocation: Invocation, node: str) -> bool:

@@ -119,6 +119,7 @@ def checkout_plan(
     Raises SpecErrors if it can't be deployed.
     """
     from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s
+    from stackd.gitops.cluster_file import with_cluster_file
     from stackd.gitops.reader import StackReader
     from stackd.gitops.settings import SETTINGS_FILE
 
@@ -126,6 +127,7 @@ def checkout_plan(
     root_name = Path(source.path or _repository(source.location)).name
     selected = NamedEnvironment(source.environment, source.suffix)
     found = StackReader(environment, new_names=source.new_names, named_environment=selected).read(tree, root_name)
+    found = with_cluster_file(found, tree.files("")) if source.manages_cluster else found
     if found.problems:
         raise SpecErrors(relative_to_root(folder, one) for one in found.problems)
     if names := sorted({name for used in found.variables_used.values() for name in used}):
@@ -147,6 +149,7 @@ def checkout_plan(
         paths=tuple(sorted(found.paths)),
         skipped=tuple(found.skipped.items()),
         unseen=tuple(found.unseen.items()),
+        cluster_files=dict(found.cluster_file.files) if found.cluster_file is not None else None,
     )
     plan = request_source_plan(daemon, PlanSourceRequest(source=source.name, checkout=checkout, hide_values=hide_values))
     plan = mask_variables(plan, found.variables.items()) if hide_values else plan

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from stackd.base.errors import Position, Problem
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
@@ -17,8 +17,11 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
-from stackd.cli.stack_search import listed_environments
+from stackd.cli.stack_search import listed_environments, relative_to_root
+from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.environments import OTHER_ENVIRONMENT
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cron import next_times
 from stackd.spec.report import format_problems, format_summarized, problem_record
 
@@ -40,18 +43,14 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
 def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection, from_git: bool, show_all: bool) -> None:
     """Validate stack files.
 
-    Reports all problems. For a directory, also checks its source settings (.stackd.yaml), and in a git checkout, warns of
-    anything that would prevent a deployment from git. Without --environment, every environment that .stackd.yaml lists is
-    checked. No daemon is needed. Exits with 1 if there are errors.
+    Reports all problems. For a directory, also checks its source settings (.stackd.yaml) and cluster file, and in a git
+    checkout, warns of anything that would prevent a deployment from git. Without --environment, every environment that
+    .stackd.yaml lists is checked. No daemon is needed. Exits with 1 if there are errors.
     """
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
         raise click.UsageError("--git needs the directory that the git source deploys from, not a file")
-    findings = _combined(
-        {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in _environments(selection)}
-    )
-    shared = local_overlaps(selection, invocation.environment, as_new_source=from_git)
-    findings = replace(findings, problems=(*findings.problems, *shared))
+    findings = _check_all(invocation, selection, roots, from_git)
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings, invocation.now())))
@@ -68,6 +67,37 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
             _print_text(findings, show_all, invocation.now())
     if findings.errors:
         ctx.exit(1)
+
+
+def _check_all(invocation: Invocation, selection: StackSelection, roots: list[Path], from_git: bool) -> StackLoadResult:
+    """Check the stacks in all environments, and the cluster files, whose directories need no stacks."""
+    named = [path for path in selection.paths if Path(path).name == CLUSTER_FILE]
+    folders = [path.parent for path in (*map(Path, named), *(one for root in roots for one in _cluster_files(root)))]
+    selection = replace(selection, paths=tuple(path for path in selection.paths if path not in named))
+    findings, problems = StackLoadResult(0, (), (), {}), [one for folder in folders for one in _cluster_problems(folder)]
+    try:
+        if selection.paths or not named:
+            names = _environments(selection)
+            findings = _combined(
+                {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in names}
+            )
+            problems += local_overlaps(selection, invocation.environment, as_new_source=from_git)
+    except StackdError as error:
+        if not folders or error.code != "cli.files.none":
+            raise
+    return replace(findings, files=findings.files + len(folders), problems=(*findings.problems, *problems))
+
+
+def _cluster_files(root: Path) -> list[Path]:
+    return sorted((*root.glob(CLUSTER_FILE), *root.glob(f"*/{CLUSTER_FILE}")))
+
+
+def _cluster_problems(folder: Path) -> list[Problem]:
+    try:
+        read_cluster_file(DirectoryFiles(folder))
+    except SpecErrors as error:
+        return [relative_to_root(folder, one) for one in error.problems]
+    return []
 
 
 def _environments(selection: StackSelection) -> list[str]:

@@ -1,0 +1,25 @@
+"""Text output of `stackd plan --rebuild`. No I/O."""
+
+from __future__ import annotations
+
+from itertools import groupby
+
+from stackd.api.control.cluster_file import GapKind, RebuildPlanView
+from stackd.base.time import Instant
+from stackd.cli.render.humanize import ago
+
+_SELF_EXPLAINING = (GapKind.CLUSTER, GapKind.ENTRY, GapKind.KEY)
+
+
+def rebuild_text(plan: RebuildPlanView, now: Instant) -> str:
+    """Format what a rebuild would lack. Consecutive gaps with the same fix share its line."""
+    lines = [f"If all hosts were lost today, {'this would not come back:' if plan.gaps else 'everything would come back.'}"]
+    for fix, gaps in groupby(plan.gaps, lambda one: one.fix):
+        lines += [f"- {'' if one.kind in _SELF_EXPLAINING else f'{one.kind} '}{one.subject}: {one.why}" for one in gaps]
+        lines.append(f"    fix: {fix}")
+    lines += [f"volume {one.name}: from its backup in {one.target}, made {ago(one.backed_up_at, now)}" for one in plan.volumes]
+    lines += [f"note: {one}" for one in plan.notes]
+    if plan.command:
+        key = f", with the private key of {plan.recovery_key}" if plan.recovery_key else ""
+        lines += [f"To rebuild, run this on a new host{key}:", f"    {plan.command}"]
+    return "\n".join(lines)
