@@ -5,12 +5,13 @@ busy are written as one batch. Results return to the event loop in one call per 
 then responses.
 
 If the node stops (disk failure, removal from the cluster, or a violated invariant), the member announces that it is not the
-leader and fails every request with that error.
+leader and fails every request with that error. A leader whose thread or event loop hangs steps down (`watchdog`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 import time
 from collections import deque
@@ -24,7 +25,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
 from stackd.raft.backup import Content
 from stackd.raft.channel import Broadcast, Channel
-from stackd.raft.consensus import InstalledSnapshot, Leadership, Member, SnapshotView
+from stackd.raft.consensus import InstalledSnapshot, Leadership, Member, NotLeader, SnapshotView
 from stackd.raft.disk import Disk
 from stackd.raft.entry import Entry, StorageFailed, check_entry_size
 from stackd.raft.frame import RaftIdentity
@@ -35,6 +36,9 @@ from stackd.raft.sealing import Keyring
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
 from stackd.raft.snapshot import SnapshotJob
 from stackd.raft.ticket import NodeOutput, Ticket
+from stackd.raft.watchdog import Watchdog
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -105,6 +109,8 @@ class ClusterMember:
         self._role = Broadcast(Leadership(0, is_leader=False))
         self._snapshotting = False
         self._failed = asyncio.Event()
+        self._watchdog = Watchdog(settings, self._to_loop, self._abandon_term)
+        self._abandoned_term = 0
 
     async def start(self) -> bytes | None:
         """Open the Raft log, start the Raft thread, and return the latest snapshot's bytes, or None if there is none.
@@ -142,6 +148,8 @@ class ClusterMember:
     async def read_barrier(self) -> int:
         """Return the log index that a linearizable read must wait for. Raises NotLeader and the errors of `propose`."""
         self._check_running()
+        if self._watchdog.is_thread_hung:
+            raise NotLeader
         return await self._submit(self._node.read)
 
     def leadership(self) -> AsyncIterator[Leadership]:
@@ -169,8 +177,11 @@ class ClusterMember:
     def known_leader(self) -> str:
         """Return the leader's node ID, or "" if the leader is unknown or disconnected.
 
-        A partitioned member cannot complete an election, so it would otherwise report the old leader forever.
+        A partitioned member cannot complete an election, so it would otherwise report the old leader forever. So would one
+        whose thread hangs.
         """
+        if self._watchdog.is_thread_hung:
+            return ""
         leader = self._node.leader
         return leader if leader == self._me or leader in self._node.connected else ""
 
@@ -290,6 +301,9 @@ class ClusterMember:
     def _run(self) -> None:
         while not self._stopping:
             self._node.tick(self._wait_seconds(), self._run_requests)
+            self._watchdog.tick(is_sole_voter=self._node.is_sole_voter)
+            if self._node.leads and self._watchdog.is_loop_hung:
+                self._node.step_down("the leader was not responding")
             self._forward_output()
         self._node.tick(0.0, self._run_requests)
         self._node.close()
@@ -336,6 +350,20 @@ class ClusterMember:
 
     # -- Runs in the event loop
 
+    def _abandon_term(self) -> None:
+        """Announce the end of this member's leadership for its hung thread, which steps down when it runs again.
+
+        The term is never resumed, because a proposal that its writer no longer waits for could still commit in it.
+        """
+        role = self._role.current
+        if not role.is_leader or not self._is_open:
+            return
+        reason = "the leader's Raft log was not responding"
+        self._abandoned_term = role.term
+        self._enqueue(_Request(lambda: self._node.step_down(reason), lambda: None))
+        self._role.publish(Leadership(role.term, is_leader=False))
+        log.warning("stepping down, because the disk hangs or the daemon was paused: term=%d", role.term)
+
     def _submit(self, request_ticket: Callable[[], Ticket], size: int = 0) -> asyncio.Future[int]:
         """Queue a request for the Raft node's thread, and return a future that resolves when the request completes."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -375,7 +403,8 @@ class ClusterMember:
         for item in output.items:
             self._committed.put(item)
         for role in output.roles if not self._stopping else ():  # don't announce the step-down caused by close()
-            self._role.publish(role)
+            if role.term > self._abandoned_term:
+                self._role.publish(role)
         for ticket, future in completed:
             if ticket.index is None:
                 _fail(future, ticket.error or _not_running())

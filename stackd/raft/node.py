@@ -308,6 +308,12 @@ class Node:
         """
         return self._if_leading(lambda: self._transfer.begin(to, self._connected_peers.levels.keys()))
 
+    def step_down(self, reason: str) -> None:
+        """Give up the leadership, if this member has it, and let the other voters campaign first."""
+        if self.failure is None and self._raft.is_leading():
+            self._raft.step_down()
+            self._end_leadership(reason)
+
     def _if_leading(self, request: Callable[[], Ticket]) -> Ticket:
         try:
             if self.failure is not None:

@@ -21,6 +21,8 @@ class Settings:
     A partitioned leader is replaced after about one timeout, and a crashed leader immediately. The minimum covers several slow
     syncs, and pysyncobj requires it to exceed three heartbeats.
     """
+    hung_loop_seconds: float = 15.0
+    """Time for which a leader's event loop may hang before it steps down. Its agents give up on it after the same time."""
     snapshot_entries: int = 10_000
     """Number of entries between snapshots. A restart replays at most about twice as many, in well under a second."""
     min_snapshot_bytes: int = 2 * 1024 * 1024

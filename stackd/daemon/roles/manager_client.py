@@ -36,18 +36,20 @@ class ManagerClient:
         self._configured = told
         self._credentials = credentials
         self._leader = ""
+        self._redirected_to = ""
+        self._streamed_to = ""
         self.is_removed = False
         """True if the last manager to respond said that this node isn't in the cluster."""
 
     def redirect(self, leader: str) -> None:
         """Record the leader's address ("" if it is unknown)."""
-        self._leader = leader
+        self._leader = self._redirected_to = leader
 
     def on_goodbye(self, goodbye: Goodbye) -> None:
         """Handle a manager's message that ends the agent's session: remember which leader to try next, and whether this node
         was removed from the cluster.
         """
-        self._leader = goodbye.leader
+        self.redirect(goodbye.leader)
         self.is_removed = goodbye.code == ACCESS_DENIED
 
     def on_welcome(self) -> None:
@@ -62,9 +64,16 @@ class ManagerClient:
     async def stream(self, but: str = "") -> Stream[FromManager, FromAgent]:
         """Open the stream over which this node's agent receives its tasks, to the first reachable manager other than `but`.
         Raises Unavailable.
+
+        A manager that hangs or is cut off may accept streams without naming a leader. So unless the node was redirected, the
+        managers take turns.
         """
         last: StackdError = _no_manager_error()
-        for address in tuple(self.managers(but)):
+        known = list(dict.fromkeys((*self._data_dir.identity.managers, *self._configured)))
+        turn = known.index(self._streamed_to) + 1 if self._streamed_to in known else 0
+        redirected, self._redirected_to = self._redirected_to, ""
+        for address in dict.fromkeys(one for one in (redirected, *known[turn:], *known[:turn]) if one and one != but):
+            self._streamed_to = address
             try:
                 return await open_node_stream(address, self._material())
             except Unavailable as error:

@@ -22,7 +22,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.data_inputs import (
     ReportCopies,
 )
-from stackd.engine.admit.inputs import RegisterNode, Rejected
+from stackd.engine.admit.inputs import Input, RegisterNode, Rejected, Reply
 from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.state.data_history import (
     data_history,
@@ -39,6 +39,7 @@ from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
+from stackd.manager.dispatcher.pauses import Pauses
 from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, host_of, node_warning
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.draining import ConnectionDrainer
@@ -82,12 +83,13 @@ class Dispatcher:
     ) -> None:
         self._faults = faults = faults or FaultLog(strict=True)
         self._view = view
-        self._submit = submit
+        self._submit_to_writer = submit
+        self._pauses = Pauses(heartbeat / SECOND)
         self._open_blob = open_blob
         self._heartbeat = heartbeat
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
-        self._liveness = Liveness(submit, self._grace_seconds)
+        self._liveness = Liveness(self._submit, self._grace_seconds, self._pauses)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._duplicates = DuplicateGuard(view, submit, self._sessions)
         self._directory = NetworkDirectory(view, faults)
@@ -126,7 +128,12 @@ class Dispatcher:
             self._check_manager_reachable(status)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._duplicates.run(), name="duplicate nodes")
+            group.create_task(self._pauses.run(), name="pauses")
             await self._liveness.run()
+
+    async def _submit(self, command: Input) -> Reply:
+        with self._pauses.writing():
+            return await self._submit_to_writer(command)
 
     async def serve(
         self,
@@ -371,12 +378,8 @@ class Dispatcher:
         self._track_acks(session.node_id)
         if session.acks is not None:
             self.drainer.disconnected(session.node_id)
-        if self._stopping:
-            return
-        if silent:
-            self._liveness.silent(session.node_id)
-        else:
-            self._liveness.lost(session.node_id, "the node's connection was lost", session.heard_at)
+        if not self._stopping:
+            self._liveness.lost(session.node_id, "" if silent else "the node's connection was lost", session.heard_at)
 
     def _touch(self, node_id: NodeId, task_id: TaskId) -> None:
         if session := self._sessions.get(node_id):

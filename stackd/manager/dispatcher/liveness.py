@@ -2,7 +2,7 @@
 
 This module only measures silence. The orchestration engine decides what happens to the tasks of a down node. Heartbeats are not
 stored, so a new leader gives every node twice the grace period, because agents must first find that leader. A manager node that
-Raft cannot reach either gets only the normal grace period.
+Raft cannot reach either gets only the normal grace period. The leader's own pauses extend every grace period.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReportNode
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.interfaces import Submit
+from stackd.manager.dispatcher.pauses import Pauses
 
 log = logging.getLogger(__name__)
 
@@ -43,8 +44,9 @@ class _Absence:
 class Liveness:
     """Tracker of disconnected nodes. A node is down after `grace_seconds` without a session."""
 
-    def __init__(self, submit: Submit, grace_seconds: float) -> None:
+    def __init__(self, submit: Submit, grace_seconds: float, pauses: Pauses) -> None:
         self._submit = submit
+        self._pauses = pauses
         self._grace_seconds = grace_seconds
         self._absent: dict[NodeId, _Absence] = {}
         self._changed = asyncio.Event()
@@ -74,15 +76,9 @@ class Liveness:
         period.
 
         The period starts at `heard_at`, the event loop time of the agent's last message, so that detecting a broken connection
-        late does not extend it.
+        late does not extend it. With a `reason`, the node is shown as disconnected meanwhile.
         """
         self._mark_absent(node_id, reason, self._grace_seconds, heard_at)
-
-    def silent(self, node_id: NodeId) -> None:
-        """Have a node marked down without further delay, because its agent has sent nothing for the whole heartbeat grace
-        period.
-        """
-        self._mark_absent(node_id, "", 0.0)
 
     async def run(self) -> None:
         """Report disconnected and down nodes until cancelled."""
@@ -104,18 +100,21 @@ class Liveness:
         if absence.reason and self._absent.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.reason))
             absence.reason = ""
-        if absence.deadline <= self._now() and self._absent.get(node_id) is absence:
+        if self._due_at(absence) <= self._now() and self._absent.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE))
             if self._absent.get(node_id) is absence:
                 del self._absent[node_id]
 
     async def _wait_for_next(self) -> None:
-        next_at = min((absence.deadline for absence in self._absent.values()), default=None)
+        next_at = min(map(self._due_at, self._absent.values()), default=None)
         try:
             async with asyncio.timeout_at(next_at):
                 await self._changed.wait()
         except TimeoutError:
             return
+
+    def _due_at(self, absence: _Absence) -> float:
+        return absence.deadline + self._pauses.seconds_since(absence.since)
 
     def _mark_absent(self, node_id: NodeId, why: str, grace_seconds: float, since: float | None = None) -> None:
         since = self._now() if since is None else since

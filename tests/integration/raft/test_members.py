@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -255,5 +257,48 @@ def test_idle_raft_cluster_sends_few_messages(tmp_path: Path) -> None:
             before, began = cluster.network.messages, time.monotonic()
             await asyncio.sleep(1.0)
             assert cluster.network.messages - before < 60 * (time.monotonic() - began)
+
+    run(scenario)
+
+
+def test_leader_whose_disk_hangs_steps_down_and_rejoins_afterwards(tmp_path, monkeypatch):
+    thawed, sync = threading.Event(), os.fdatasync
+
+    async def scenario():
+        async with a_cluster(tmp_path) as cluster:
+            old = await cluster.leader()
+            term = old.leads
+
+            def hanging_sync(descriptor):
+                if Path(f"/proc/self/fd/{descriptor}").resolve().is_relative_to(tmp_path / old.name):
+                    thawed.wait()
+                sync(descriptor)
+
+            monkeypatch.setattr(os, "fdatasync", hanging_sync)
+            proposal = asyncio.create_task(old.member.propose(b"hangs", term))
+            try:
+                await cluster.until(lambda: not old.leads)
+                assert old.member.known_leader == ""
+                with pytest.raises(NotLeader):
+                    await old.member.read_barrier()
+                await cluster.write(b"meanwhile")
+            finally:
+                thawed.set()
+            await asyncio.gather(proposal, return_exceptions=True)
+            await cluster.until(lambda: b"meanwhile" in old.data and bool(old.member.known_leader))
+            assert old.leads != term
+
+    run(scenario)
+
+
+def test_leader_whose_event_loop_hangs_steps_down(tmp_path):
+    async def scenario():
+        async with a_cluster(tmp_path, settings=Settings(hung_loop_seconds=0.5)) as cluster:
+            old = await cluster.leader()
+            deadline = time.monotonic() + WAIT_SECONDS
+            while old.member.known_leader == old.name:
+                assert time.monotonic() < deadline
+                threading.Event().wait(0.01)  # blocks the event loop
+            await cluster.until(lambda: not old.leads)
 
     run(scenario)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 
 from stackd.api.agent.messages import Hello
@@ -90,6 +91,7 @@ class DispatcherHarness:
         self.reply: Reply = Applied(changed=True)
         self.failure: Exception | None = None
         self.removes_at_once = False
+        self.write_seconds = 0.0
         self.dispatcher: Dispatcher | None = None
         self.write(*rows)
         self.dispatcher = Dispatcher(self.store.view, self.submit, unseal)
@@ -97,6 +99,8 @@ class DispatcherHarness:
     async def submit(self, command: Input) -> Reply:
         if self.failure is not None:
             raise self.failure
+        if self.write_seconds:
+            await asyncio.sleep(self.write_seconds)
         self.inputs.append(command)
         if isinstance(command, ReportTasks):
             self.write(*command.statuses)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from pathlib import Path
 
@@ -16,13 +17,28 @@ from stackd.security.identity import NodeIdentity, NodeKey
 NOW = Instant(1_800_000_000 * SECOND)
 
 
-def test_node_tries_manager_addresses_from_its_command_line_as_well_as_those_from_the_cluster(tmp_path: Path) -> None:
+def a_data_dir(tmp_path):
     data_dir, authority, key = DataDir(tmp_path), CertificateAuthority.create(NOW), NodeKey.create()
     identity = new_identity(random.Random(1), "process")
     named = NodeIdentity(identity.node_id, Role.WORKER, identity.cluster_id)
     data_dir.save_membership(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
-    assert data_dir.credentials is not None
+    return data_dir
+
+
+def test_node_tries_manager_addresses_from_its_command_line_as_well_as_those_from_the_cluster(tmp_path: Path) -> None:
+    data_dir = a_data_dir(tmp_path)
     client = ManagerClient(data_dir, data_dir.credentials, ("10.0.0.101:2377", "10.0.0.102:2377"))
     data_dir.save_managers(("10.0.0.101:2377", "10.0.0.2:2377"))  # the second manager's new address isn't published yet
     client.redirect("10.0.0.2:2377")
     assert list(client.managers()) == ["10.0.0.2:2377", "10.0.0.101:2377", "10.0.0.102:2377"]
+
+
+def test_agent_moves_on_from_a_manager_that_accepts_streams_but_names_no_leader(tmp_path, monkeypatch):
+    async def accept(address, _material):
+        return address
+
+    monkeypatch.setattr("stackd.daemon.roles.manager_client.open_node_stream", accept)
+    data_dir = a_data_dir(tmp_path)
+    client = ManagerClient(data_dir, data_dir.credentials, ("a:1", "b:1", "c:1"))
+    client.redirect("b:1")
+    assert [asyncio.run(client.stream()) for _ in range(4)] == ["b:1", "c:1", "a:1", "b:1"]

@@ -257,6 +257,28 @@ def test_node_without_heartbeats_is_marked_down() -> None:
     scenario(main)
 
 
+@pytest.mark.parametrize("pause", ["process", "disk"])
+def test_leader_does_not_count_its_own_pause_against_a_node(pause) -> None:
+    async def main(harness, connect):
+        agent = connect()
+        await agent.open()
+        if pause == "process":
+            asyncio.get_running_loop()._instants.now += 60
+        else:
+            harness.write_seconds = 60
+            await agent.stream.send(Heartbeat(remark="something to store"))
+            await asyncio.sleep(15)
+            await agent.stream.close()
+            harness.write_seconds = 0
+            await asyncio.sleep(45)
+        await asyncio.sleep(13)
+        assert NodeState.DOWN not in states(harness)
+        await asyncio.sleep(3)
+        assert NodeState.DOWN in states(harness)
+
+    scenario(main)
+
+
 def test_node_that_closes_its_stream_is_marked_disconnected_and_later_down() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
