@@ -15,6 +15,8 @@ fills disks, shifts clocks and kills dockerd. These invariants are checked from 
 - After the last fault, the stored state and the running tasks converge to the last requested state.
 
 The seed determines the faults, but their timing depends on the machine, so a seed doesn't reproduce a run exactly.
+
+A second part follows, with faults of the control plane alone (`control_plane.py`).
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tests.chaos.cluster import control_plane
 from tests.chaos.cluster.commands import CommandResult
 from tests.chaos.cluster.database import STACK as DATABASE
 from tests.chaos.cluster.database import Database
@@ -42,7 +45,7 @@ from tests.chaos.cluster.faults import FaultInjector
 from tests.chaos.cluster.networks import NetworkChecker
 from tests.chaos.cluster.operators import Operator
 from tests.chaos.cluster.recorder import ExpectedValue, Recorder, Violation, check_log, check_starts, processes_of, release_in
-from tests.chaos.cluster.testbed import MANAGERS, ChaosTestbed, chaos_testbed
+from tests.chaos.cluster.testbed import MANAGERS, ChaosTestbed, chaos_testbed, keep_logs
 from tests.support.needs import lack_of
 
 RANDOM_STACKS = ("red", "green", "blue")
@@ -118,7 +121,7 @@ async def run(
             raise
         finally:
             if logs is not None:
-                _keep_logs(testbed, recorder, logs)
+                keep_logs(testbed.cluster, recorder, logs)
     return {
         "seed": seed,
         "seconds": seconds,
@@ -246,20 +249,14 @@ def _report(testbed: ChaosTestbed, recorder: Recorder) -> str:
     return "\n".join([testbed.cluster.report(), "===== end of the timeline", *recorder.timeline[-REPORTED_EVENTS:]])
 
 
-def _keep_logs(testbed: ChaosTestbed, recorder: Recorder, logs: Path) -> None:
-    logs.mkdir(parents=True, exist_ok=True)
-    (logs / "timeline.log").write_text("\n".join([*recorder.timeline, ""]))
-    for node in testbed.nodes:
-        shutil.copyfile(node.log, logs / f"{node.name}.log")
-
-
 def main(arguments: Sequence[str] = ()) -> int:
     """Run one chaos test and print its statistics as JSON. Return 1 on a violation, or if the machine lacks a prerequisite."""
     parser = argparse.ArgumentParser(
         prog="chaos", description="inject crashes, partitions, pauses and full disks into a real cluster"
     )
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--duration", type=float, default=60.0, help="seconds")
+    parser.add_argument("--duration", type=float, default=60.0, help="seconds of faults during deployments")
+    parser.add_argument("--only", choices=("deployments", "control-plane"), help="run one of the two parts")
     parser.add_argument("--without-engine", action="store_true", help="run all tasks as processes")
     parser.add_argument("--logs", type=Path, help="directory for the timeline and the daemon logs, also written on success")
     options = parser.parse_args(arguments)
@@ -271,9 +268,12 @@ def main(arguments: Sequence[str] = ()) -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # SystemExit unwinds the stack, which tears down the cluster
     with tempfile.TemporaryDirectory(prefix="stackd-chaos-") as directory:
         logs = options.logs or Path(directory) / "logs"
-        work = run(options.seed, options.duration, Path(directory), with_engine=not options.without_engine, logs=logs)
         try:
-            print(json.dumps(asyncio.run(work)), flush=True)
+            if options.only != "control-plane":
+                work = run(options.seed, options.duration, Path(directory), with_engine=not options.without_engine, logs=logs)
+                print(json.dumps(asyncio.run(work)), flush=True)
+            if options.only != "deployments":
+                print(json.dumps(control_plane.run(options.seed, Path(directory) / "second", logs / "control-plane")))
         except Violation as violation:
             print(*getattr(violation, "__notes__", ()), file=sys.stderr, sep="\n")
             if options.logs is None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import shutil
 import struct
 import subprocess
 import time
@@ -13,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.chaos.cluster.commands import COMMAND_SECONDS, CommandResult, command
-from tests.chaos.cluster.recorder import Violation
+from tests.chaos.cluster.recorder import Recorder, Violation
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
@@ -149,3 +150,10 @@ def _small_disk(path: Path) -> Iterator[Path]:
         yield path
     finally:
         subprocess.run(["umount", "--lazy", str(path)], check=True)
+
+
+def keep_logs(cluster: Cluster, recorder: Recorder, logs: Path) -> None:
+    logs.mkdir(parents=True, exist_ok=True)
+    (logs / "timeline.log").write_text("\n".join([*recorder.timeline, ""]))
+    for node in cluster.nodes:
+        shutil.copyfile(node.log, logs / f"{node.name}.log")
