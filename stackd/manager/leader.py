@@ -21,7 +21,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
-from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, reject_agent
+from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, ProbeHost, reject_agent
 from stackd.manager.dispatcher.session import AgentSession, Now
 from stackd.raft.consensus import Consensus
 
@@ -47,7 +47,9 @@ class LeaderRole:
         controllers: Sequence[Controller] = (),
         now: Now | None = None,
         on_failure: Callable[[str], None] = lambda _name: None,
+        probe: ProbeHost | None = None,
     ) -> None:
+        self._probe = probe
         self._writer = writer
         self._consensus = consensus
         self._open_blob = open_blob
@@ -125,7 +127,14 @@ class LeaderRole:
     def _start_dispatcher(self) -> Dispatcher:
         writer = self._writer
         self._dispatcher = Dispatcher(
-            writer.view, writer.submit, self._open_blob, self._heartbeat, self._now, writer.faults, writer.ingress_activity
+            writer.view,
+            writer.submit,
+            self._open_blob,
+            self._heartbeat,
+            self._now,
+            writer.faults,
+            writer.ingress_activity,
+            self._probe,
         )
         self._missed = asyncio.get_running_loop().create_future()
         return self._dispatcher

@@ -29,7 +29,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.dispatcher.dispatcher import HEARTBEAT
+from stackd.manager.dispatcher.dispatcher import HEARTBEAT, ProbeHost
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.images.retention import ImageRetention
@@ -86,6 +86,7 @@ class Manager:
         tags: TagResolver | None = None,
         previews: SourcePreviews | None = None,
         polls_usage: bool = False,
+        probe: ProbeHost | None = None,
         dashboard: Callable[[], str] = str,
     ) -> None:
         self.consensus = members = deps.consensus
@@ -151,6 +152,7 @@ class Manager:
             controllers,
             clock.now,
             meter.controller_failed if meter is not None else lambda _name: None,
+            probe,
         )
         writer.listen(self.access.notice)
         writer.listen(self.autolock.notice)

@@ -59,6 +59,7 @@ from stackd.manager.images.content_replicator import ContentReplicator, Hold
 from stackd.manager.images.push import ImagePushHandlers
 from stackd.manager.manager import Manager, ManagerDeps
 from stackd.manager.networks.attached_containers import AttachedContainerHandlers
+from stackd.net.probes import liveness
 from stackd.raft.address import listen
 from stackd.raft.credentials import PeerCredentials
 from stackd.raft.member import ClusterMember
@@ -268,6 +269,7 @@ async def run_manager(
             tags=tags,
             previews=previews,
             polls_usage=True,
+            probe=liveness.answers,
             dashboard=lambda: dashboard_url(controls.options, home.identity.advertise),
         )
         contents: ContentReplicator = ContentReplicator(

@@ -447,6 +447,7 @@ class ReportNode(Record):
     id: NodeId
     state: NodeState
     message: str = ""
+    host_answers: bool = False
 
 
 class RemoveNode(Record):

@@ -15,6 +15,7 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.schedule.shared_network import beside_network_users, find_network_owners
+from stackd.engine.schedule.silent_hosts import blocked_by_silent_hosts
 from stackd.engine.schedule.stop_first_fallback import fall_back_to_stop_first
 from stackd.engine.schedule.volume_affinity import (
     blocked_by_volumes,
@@ -104,7 +105,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
     for batch in _batches(draft, service_id, tasks):
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
-        blocked = blocked_by_volumes(draft, batch, affinities, volumes)
+        blocked = blocked_by_silent_hosts(draft, service, batch) | blocked_by_volumes(draft, batch, affinities, volumes)
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)
         shared = find_network_owners(draft, service, spec, pinned)

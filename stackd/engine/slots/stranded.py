@@ -20,11 +20,12 @@ from stackd.engine.slots.volumes import has_own_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.stack import MountType
+from stackd.spec.stack import MountType, TaskSpec
 
 
 def may_strand(view: View, task: Task) -> bool:
@@ -32,6 +33,14 @@ def may_strand(view: View, task: Task) -> bool:
     node = view.node_statuses.get(task.node_id)
     is_silent = node is not None and node.state is NodeState.DOWN and not node.is_unhealthy
     return is_silent and _serves(view, task) and not task.is_canary and not spec_of(view, task.spec).fence
+
+
+def is_tied_to_node(view: View, task: Task) -> bool:
+    """Return True if a replica has data on its node: in a volume, or in a mount to which a constraint pins it."""
+    row = view.specs.get(task.spec)
+    if row is None or not task.slot:
+        return False
+    return bool(persistent_volumes(row.spec) or (row.spec.placement.constraints and _writes(row.spec)))
 
 
 def review_stranded(draft: Draft, dirty: Dirty) -> None:
@@ -47,8 +56,11 @@ def review_stranded(draft: Draft, dirty: Dirty) -> None:
             if stranded is task.stranded:
                 continue
             draft.put(replace(task, stranded=stranded))
-            if (node := draft.node_statuses.get(task.node_id)) is not None and orphaned_at(node) <= draft.now:
+            node = draft.node_statuses.get(task.node_id)
+            if node is not None and orphaned_at(node) <= draft.now:
                 draft.more[service_id] = None  # it was spared only while it served
+            if node is not None and node.host_answers and stranded is None:  # see `schedule.silent_hosts`
+                draft.more |= dict.fromkeys(other.service_id for other in draft.tasks_of_node(node.id))
 
 
 def adopt_stranded(draft: Draft, node_id: NodeId, running: Iterable[TaskId]) -> None:
@@ -86,8 +98,7 @@ def _is_superseded(view: View, service: Service, task: Task) -> bool:
         return True
     if view.status_of(task.id).state is not TaskState.RUNNING or not has_own_data(view, service, task):
         return True
-    mounts = spec_of(view, task.spec).container.mounts
-    writes = any(not mount.read_only and mount.type is not MountType.TMPFS for mount in mounts)
+    writes = _writes(spec_of(view, task.spec))
     return any(
         _serves(view, other) or (writes and is_live(other) and view.status_of(other.id).state >= TaskState.ASSIGNED)
         for other in _rivals(view, task)
@@ -102,3 +113,7 @@ def _rivals(view: View, task: Task) -> list[Task]:
 
 def _serves(view: View, task: Task) -> bool:
     return task.desired is TaskState.RUNNING and view.status_of(task.id).state is TaskState.RUNNING
+
+
+def _writes(spec: TaskSpec) -> bool:
+    return any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)

@@ -48,6 +48,7 @@ class NodeStatus(Record, tag="node-status"):
     - `next_key`: an announced WireGuard key that is already active (`network_keys`).
     - `is_unhealthy`: the agent is connected, but reports that the node can't run tasks.
     - `duplicates`: the other live hosts that have this node's identity, and are refused.
+    - `host_answers`: the node is down, but only its daemon is silent. This is probed only if tasks have data there.
     """
 
     id: NodeId
@@ -63,6 +64,7 @@ class NodeStatus(Record, tag="node-status"):
     next_key: Annotated[str, since(5)] = ""
     is_unhealthy: Annotated[bool, since(6)] = False
     duplicates: Annotated[tuple[AgentHost, ...], since(DATA_IDENTITY_LEVEL)] = ()
+    host_answers: Annotated[bool, since(7)] = False
 
     @property
     def key(self) -> str:

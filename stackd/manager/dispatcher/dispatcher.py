@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from itertools import count
 
 import msgspec
@@ -24,6 +25,7 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.inputs import Input, RegisterNode, Rejected, Reply
 from stackd.engine.slots.slots import is_shutting_down
+from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.data_history import (
     data_history,
 )
@@ -43,7 +45,7 @@ from stackd.manager.dispatcher.pauses import Pauses
 from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, host_of, node_warning
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.draining import ConnectionDrainer
-from stackd.manager.networks.endpoints import is_down
+from stackd.manager.networks.endpoints import address_of, is_down, is_running
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.networks.routing_mesh import MeshPorts
@@ -65,6 +67,9 @@ _REMOVED = "the node was removed from the cluster"
 STOP_SECONDS = 2.0
 """Maximum time that `stop` waits for agents to receive `Goodbye`."""
 
+ProbeHost = Callable[[str], Awaitable[bool]]
+"""Returns True if the host with this address is alive, with or without a daemon."""
+
 
 class Dispatcher:
     """Manages the sessions of all agents with the leader during one Raft term: sends them their tasks and receives their status
@@ -80,7 +85,9 @@ class Dispatcher:
         now: Now | None = None,
         faults: FaultLog | None = None,
         activity: IngressActivity | None = None,
+        probe: ProbeHost | None = None,
     ) -> None:
+        self._probe = probe
         self._faults = faults = faults or FaultLog(strict=True)
         self._view = view
         self._submit_to_writer = submit
@@ -89,7 +96,7 @@ class Dispatcher:
         self._heartbeat = heartbeat
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
-        self._liveness = Liveness(self._submit, self._grace_seconds, self._pauses)
+        self._liveness = Liveness(self._submit, self._grace_seconds, self._pauses, self._host_answers)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._duplicates = DuplicateGuard(view, submit, self._sessions)
         self._directory = NetworkDirectory(view, faults)
@@ -122,7 +129,11 @@ class Dispatcher:
             if status.id not in self._sessions and ROUTING_FEATURES & set(status.description.features)
         )
         statuses = self._view.node_statuses.values()
-        known = (status.id for status in statuses if status.state != NodeState.DOWN or is_shutting_down(status))
+        known = (
+            status.id
+            for status in statuses
+            if status.state != NodeState.DOWN or is_shutting_down(status) or status.host_answers
+        )
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
             self._check_manager_reachable(status)
@@ -134,6 +145,14 @@ class Dispatcher:
     async def _submit(self, command: Input) -> Reply:
         with self._pauses.writing():
             return await self._submit_to_writer(command)
+
+    async def _host_answers(self, node_id: NodeId) -> bool:
+        """Probe a silent node's host if the result matters to the scheduler. Probing a dead host delays its replacements."""
+        view, status = self._view, self._view.node_statuses.get(node_id)
+        if self._probe is None or status is None or not (address := address_of(status)):
+            return False
+        has_data = any(is_running(view, task.id) and is_tied_to_node(view, task) for task in view.tasks_of_node(node_id))
+        return has_data and await self._probe(address)
 
     async def serve(
         self,

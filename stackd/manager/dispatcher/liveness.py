@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
@@ -42,9 +42,14 @@ class _Absence:
 
 
 class Liveness:
-    """Tracker of disconnected nodes. A node is down after `grace_seconds` without a session."""
+    """Tracker of disconnected nodes. A node is down after `grace_seconds` without a session. While its host answers, that is
+    probed again after each such period.
+    """
 
-    def __init__(self, submit: Submit, grace_seconds: float, pauses: Pauses) -> None:
+    def __init__(
+        self, submit: Submit, grace_seconds: float, pauses: Pauses, host_answers: Callable[[NodeId], Awaitable[bool]]
+    ) -> None:
+        self._host_answers = host_answers
         self._submit = submit
         self._pauses = pauses
         self._grace_seconds = grace_seconds
@@ -85,25 +90,34 @@ class Liveness:
         while True:
             self._changed.clear()
             try:
-                for node_id, absence in tuple(self._absent.items()):
-                    await self._report(node_id, absence)
+                absent = dict(self._absent)
+                due = [node_id for node_id, absence in absent.items() if self._due_at(absence) <= self._now()]
+                for node_id, absence in absent.items():
+                    await self._report_disconnected(node_id, absence)
+                for node_id, answers in zip(due, await asyncio.gather(*map(self._host_answers, due)), strict=True):
+                    await self._report_down(node_id, absent[node_id], host_answers=answers)
             except StackdError as error:
                 log.info("failed to report node states, retrying: error=%s", error)
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
             await self._wait_for_next()
 
-    async def _report(self, node_id: NodeId, absence: _Absence) -> None:
-        """Store that a node is disconnected and, once its deadline has passed, that it is down. If the node reconnects
-        meanwhile, its new registration is applied afterwards and takes precedence.
-        """
+    async def _report_disconnected(self, node_id: NodeId, absence: _Absence) -> None:
         if absence.reason and self._absent.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.reason))
             absence.reason = ""
-        if self._due_at(absence) <= self._now() and self._absent.get(node_id) is absence:
-            await self._submit(ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE))
-            if self._absent.get(node_id) is absence:
-                del self._absent[node_id]
+
+    async def _report_down(self, node_id: NodeId, absence: _Absence, *, host_answers: bool) -> None:
+        """Store that a node is down. If it reconnects meanwhile, its registration is applied afterwards and takes precedence.
+        """
+        if self._absent.get(node_id) is absence:
+            await self._submit(
+                ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE, host_answers=host_answers)
+            )
+        if self._absent.get(node_id) is absence:
+            del self._absent[node_id]
+            if host_answers:
+                self._mark_absent(node_id, "", self._grace_seconds)
 
     async def _wait_for_next(self) -> None:
         next_at = min(map(self._due_at, self._absent.values()), default=None)

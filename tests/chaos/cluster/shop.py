@@ -30,7 +30,7 @@ services:
     ports: ["{port}:8000"]
     healthcheck: {{test: [CMD, busybox, wget, -qO-, "http://127.0.0.1:8000/shop.yaml"], interval: 2s}}
     deploy: {{replicas: 5, update_config: {{monitor: 1s}}}}
-    x-stackd: {{routes: [{{host: {host}, port: 8000, tls: "off"}}]}}
+    x-stackd: {{route: [{{host: {host}, port: 8000, tls: "off"}}]}}
   db:
     image: busybox
     command: [sh, -c, "echo started >> /mnt/starts; exec busybox httpd -f -p 8000 -h {place}"]

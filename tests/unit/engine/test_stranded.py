@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import DAY
-from stackd.engine.admit.inputs import RegisterNode, ReleaseVolume
+from stackd.engine.admit.inputs import RegisterNode, ReleaseVolume, ReportNode
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import HOST_SHUTDOWN
+from stackd.engine.state.values import HOST_SHUTDOWN, NodeState
 from stackd.manager.networks.endpoints import takes_traffic
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.tasks import task_view
-from stackd.spec.stack import Mount, MountType, ServiceMode, WhenLost
+from stackd.spec.stack import Mount, MountType, NetworkAttachment, NetworkSpec, ServiceMode, WhenLost
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
 
 
@@ -147,3 +147,34 @@ def test_service_can_be_scaled_down_after_its_task_has_been_silent_for_days():
     cluster.rounds(2, DAY)
     cluster.run(DATABASE, settings(0))
     assert cluster.tasks() == []
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda cluster: cluster.crash(1),
+        lambda cluster: cluster.drain(1),
+        lambda cluster: cluster.submit(ReleaseVolume(name="data", principal=TEST_USER)),
+    ],
+    ids=["host dies", "drain", "release"],
+)
+def test_client_beside_a_database_is_not_replaced_while_only_their_daemon_is_silent(end):
+    cluster, networks = ToyCluster(), (NetworkAttachment(network="shop_back"),)
+    cluster.deploy(
+        ("web", a_spec(networks=networks), settings()),
+        ("db", replace(DATABASE, networks=networks), settings()),
+        ("unrelated", a_spec(), settings()),
+        objects={"networks": (NetworkSpec(name="shop_back"),)},
+    )
+    cluster.settle()
+    (web,) = cluster.tasks()
+    cluster.alive = {cluster.join(2)}
+    cluster.submit(ReportNode(id="node1", state=NodeState.DOWN, host_answers=True))
+    cluster.rounds(10)
+    assert backends(cluster) == [web.id]
+    assert "couldn't reach shop_db" in cluster.health().message
+    assert cluster.health("shop_unrelated").converged
+
+    end(cluster)
+
+    cluster.until(lambda: cluster.health().converged)

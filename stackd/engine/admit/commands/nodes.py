@@ -88,7 +88,13 @@ def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
     at = before.at if is_known else draft.now
     trouble = "" if given.state is NodeState.DOWN else before.trouble
     status = msgspec.structs.replace(
-        before, state=given.state, message=given.message, at=at, trouble=trouble, is_unhealthy=False
+        before,
+        state=given.state,
+        message=given.message,
+        at=at,
+        trouble=trouble,
+        is_unhealthy=False,
+        host_answers=given.host_answers,
     )
     return _put_status(draft, dirty, before, status)
 
