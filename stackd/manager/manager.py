@@ -21,6 +21,7 @@ from stackd.manager.auth.autolock import Autolock, KeyFile
 from stackd.manager.auth.issuer import Issuer
 from stackd.manager.auth.root_rotation import RootRotationReconciler
 from stackd.manager.cluster.backup_scheduler import ClusterBackupScheduler
+from stackd.manager.cluster.clock_watch import clock_watch
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.cluster.join import JoinHandlers
 from stackd.manager.cluster.role_manager import MEMBER_POLL_SECONDS, RoleManager
@@ -128,6 +129,7 @@ class Manager:
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
+            clock_watch(writer, clock),
             sender.controller,
             *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
             PromotionWatch(writer, clock).controller,

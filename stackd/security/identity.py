@@ -107,6 +107,10 @@ class CertificateInfo:
     def expired(self, now: Instant) -> bool:
         return now >= self.not_after
 
+    def is_valid(self, now: Instant) -> bool:
+        """Return False if the certificate has expired, or isn't valid yet because its issuer's clock was ahead."""
+        return self.not_before <= now < self.not_after
+
 
 class NodeKey:
     """A node's private key. It never leaves the node; only certificate signing requests are sent."""

@@ -3,7 +3,8 @@
 Each renewal creates a new key and asks a manager to sign it; open connections keep the old certificate. An expired certificate
 is renewed over the join port by proving possession of its key (`api.transport.join_protocol`). If no manager responds, a
 manager signs its own certificate, because otherwise managers whose certificates have all expired could never form a quorum
-again. A node that can't reach a manager retries for as long as it runs.
+again. A node that can't reach a manager retries for as long as it runs. A certificate that isn't valid yet is treated like
+an expired one.
 """
 
 from __future__ import annotations
@@ -109,15 +110,15 @@ class CertificateRenewer:
         certificate's expiry, when renewal becomes urgent and has to use the managers' port for joining nodes.
         """
         left = self._credentials.presented.not_after - self._clock.now()
-        return min(retry_after(failures), left if left > 0 else int(EXPIRED_SECONDS * SECOND))
+        return min(retry_after(failures), int(EXPIRED_SECONDS * SECOND) if self._is_invalid() else left)
 
     async def _wait_until_due(self) -> None:
-        while (left := (self.due - self._clock.now()) / SECOND) > 0:
+        while (left := (self.due - self._clock.now()) / SECOND) > 0 and not self._is_invalid():
             self._changed.clear()
             await wait_event(self._changed, min(left, CLOCK_CHECK_SECONDS))
 
     async def _renew(self) -> None:
-        if self._has_expired():
+        if self._is_invalid():
             await self._renew_expired()
         else:
             key = NodeKey.create()
@@ -127,8 +128,8 @@ class CertificateRenewer:
         log.info("certificate renewed: role=%s", self._credentials.presented.node.role)
         self._renewed()
 
-    def _has_expired(self) -> bool:
-        return self._credentials.presented.expired(self._clock.now())
+    def _is_invalid(self) -> bool:
+        return not self._credentials.presented.is_valid(self._clock.now())
 
     async def _renew_expired(self) -> None:
         """Renew the node's expired certificate through a manager's port for joining nodes, which needs no valid certificate. If
@@ -140,7 +141,7 @@ class CertificateRenewer:
             raise
         except StackdError:
             self._renew_alone()
-            if self._has_expired():
+            if self._is_invalid():
                 raise
 
     async def _renew_over_join_port(self) -> None:

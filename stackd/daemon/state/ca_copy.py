@@ -76,11 +76,11 @@ def renew_with_ca_copy(credentials: Credentials, authority: CertificateAuthority
 
 
 def renew_if_expired(credentials: Credentials, copy: CaCopy, sealer: Sealer, clock: Clock) -> None:
-    """Sign a new certificate with the local copy of the cluster CA if this manager's has expired, before it connects to its
-    peers. A failure is only logged, because another manager may still renew it.
+    """Sign a new certificate with the local copy of the cluster CA if this manager's has expired or isn't valid yet, before it
+    connects to its peers. A failure is only logged, because another manager may still renew it.
     """
     authority = copy.load()
-    if authority is None or not credentials.presented.expired(clock.now()):
+    if authority is None or credentials.presented.is_valid(clock.now()):
         return
     try:
         renew_with_ca_copy(credentials, authority, sealer, clock)

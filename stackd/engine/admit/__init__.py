@@ -23,6 +23,7 @@ from stackd.engine.admit.commands.backups import (
 from stackd.engine.admit.commands.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.certificates import put_certificates
+from stackd.engine.admit.commands.clock import report_clock
 from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
 from stackd.engine.admit.commands.cluster_file import (
     add_recovery_key,
@@ -110,6 +111,7 @@ from stackd.engine.admit.inputs import (
     RenewNetworkKeys,
     Reply,
     ReportBackup,
+    ReportClock,
     ReportManagers,
     ReportNode,
     ReportNotifications,
@@ -211,6 +213,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             for service in given.unfilled:
                 dirty.mark_slot(service, UNFILLED)
             return Applied(changed=False)
+        case ReportClock():
+            return report_clock(draft, given)
         case FullPass():
             return _full_pass(draft, dirty, given)
         case ReleaseVolume():

@@ -30,6 +30,7 @@ from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
 from stackd.engine.state.tag_lookups import ReportTagLookups
+from stackd.engine.state.time_jumps import TimeJump
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     Acme,
@@ -450,6 +451,13 @@ class ReportNode(Record):
     host_answers: bool = False
 
 
+class ReportClock(Record):
+    """Report of the time on the leader's clock and, if the cluster time has just jumped to it, of that jump."""
+
+    wall_time: Instant
+    jump: TimeJump | None = None
+
+
 class RemoveNode(Record):
     """Command to remove a node from the cluster permanently.
 
@@ -751,6 +759,7 @@ Input = (
     | ReportTagLookups
     | RegisterNode
     | ReportNode
+    | ReportClock
     | RemoveNode
     | AdmitNode
     | UpdateNode
@@ -792,6 +801,7 @@ OBSERVATIONS = (
     ScheduledTime,
     ReportTasks,
     ReportNode,
+    ReportClock,
     RegisterNode,
     ReportManagers,
     ReportSource,

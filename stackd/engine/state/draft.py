@@ -21,6 +21,7 @@ from stackd.engine.state import audit
 from stackd.engine.state.model import AUDIT_LEVEL, AuditEntry, Blob, Event, Row, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables, Transaction
+from stackd.engine.state.time_jumps import Rewind
 from stackd.engine.state.values import SYSTEM, Principal
 from stackd.engine.state.view import TABLE_OF, event_key
 
@@ -84,6 +85,7 @@ class Draft(Tables):
     - `opened`: the replica slots that got their first task.
     - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.
+    - `rewind`: the correction of the cluster time that follows these writes.
     """
 
     def __init__(self, state: Tables, now: Instant, entropy: Entropy) -> None:
@@ -98,6 +100,7 @@ class Draft(Tables):
         self.unfilled: dict[ServiceId, None] = {}
         self.opened: set[tuple[ServiceId, int, NodeId]] = set()
         self.actor = SYSTEM
+        self.rewind: Rewind | None = None
         self._audit_expired = False
         self._entropy = entropy
         self._undo: list[tuple[str, str, Row | None, bool]] = []
@@ -278,7 +281,7 @@ class Draft(Tables):
                     puts.append(row)
         if not puts and not deletes:
             return None
-        return Transaction(now=self.now, puts=tuple(puts), deletes=tuple(deletes))
+        return Transaction(now=self.now, puts=tuple(puts), deletes=tuple(deletes), rewind=self.rewind)
 
     def _save_for_undo(self, name: str, key: str, before: Row | None, weight: int) -> None:
         """Save a row's current value in the undo log before it is overwritten."""

@@ -39,6 +39,7 @@ from stackd.engine.state.status import (
 )
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.task_state import Stranded, TaskState
+from stackd.engine.state.time_jumps import TimeJump
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -160,6 +161,7 @@ class Cluster(Record, tag="cluster"):
     failed_lookups: Annotated[tuple[TagLookup, ...], since(TAG_LOOKUPS_LEVEL)] = ()
     environment_keys: Annotated[tuple[EnvironmentKey, ...], since(7)] = ()
     declaration: Annotated[Declaration, since(7)] = Declaration()
+    time_jumps: Annotated[tuple[TimeJump, ...], since(7)] = ()
 
 
 ENTRY_LABEL = "stackd.entry"

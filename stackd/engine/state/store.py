@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
+from stackd.base.levels import since
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.addresses import proxy_attachments
@@ -24,6 +25,7 @@ from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node
 from stackd.engine.state.shared_values import with_shared_values
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index
+from stackd.engine.state.time_jumps import Rewind
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 
 __all__ = ["Changes", "FrozenState", "Store", "Transaction", "View", "encode_transaction"]
@@ -48,6 +50,8 @@ class Transaction(Record):
     now: Instant
     puts: tuple[Row, ...] = ()
     deletes: tuple[tuple[str, str], ...] = ()
+    rewind: Annotated[Rewind | None, since(7)] = None
+    """Applied last, to the cluster time and to all records. The corrected records might not fit into an entry."""
 
 
 def encode_transaction(transaction: Transaction) -> bytes:
@@ -265,7 +269,17 @@ class Store:
         tables.flush_indexes(UNINDEXED_MAX)
         tables.version += 1
         tables.now = max(tables.now, transaction.now)
-        return Changes(index, tables.now, transaction.puts, transaction.deletes)
+        puts = transaction.puts if transaction.rewind is None else self._rewind(transaction.rewind)
+        return Changes(index, tables.now, puts, transaction.deletes)
+
+    def _rewind(self, rewind: Rewind) -> tuple[Row, ...]:
+        """Correct the cluster time and all stored times, and return all records."""
+        tables = self._tables
+        tables.now = rewind.instant(tables.now)
+        rows = tuple(rewind.record(row) for table in tables.tables.values() for row in table.values())
+        for row in rows:
+            tables.write(TABLE_OF[type(row)], row.key, row)
+        return rows
 
     def install(self, data: bytes) -> Changes:
         """Replace the state with a snapshot from another manager, after this one fell behind. `view` becomes a new object.

@@ -2,14 +2,15 @@
 
 Cluster time advances from the latest log entry by a monotonic clock, and slews towards the leader's wall clock at between 0.5
 and 1.5 times real time. A wall clock jump or a change of leader therefore cannot make a duration shorter than two thirds or
-longer than twice its true length. Cluster time never goes backwards.
+longer than twice its true length.
 
 A task that must never run twice is replaced only after its unreachable node has had time to stop it. This wait is called a
 fence (`engine.slots.fence`). While one is pending, cluster time never runs faster than real time, so the wait is at least as
 long as specified. The node times its own deadline (its lease) with the same kind of clock.
 
 A leader jumps to its wall clock only if it has received no entry from another leader since it started, as when a single-node
-cluster starts or all managers were off. Even then, pending fences end first.
+cluster starts or all managers were off. Even then, pending fences end first. Cluster time goes backwards only
+to undo such a jump, and all stored times then move with it (`engine.state.time_jumps`).
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from math import ceil
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, SteadyClock
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.state.time_jumps import MIN_JUMP, TimeJump
 from stackd.engine.state.view import View
 
 SLOWEST, FASTEST = 0.5, 1.5
@@ -38,7 +40,7 @@ twice. It scans all tasks, so it is called only when needed.
 
 
 class ClusterTime:
-    """The clock that timestamps Raft log entries and measures deadlines. It never goes backwards, and follows wall clock jumps
+    """The clock that timestamps Raft log entries and measures deadlines. It follows wall clock jumps
     only gradually. Use it only from the event loop.
     """
 
@@ -48,12 +50,19 @@ class ClusterTime:
         self._last_at = Duration(0)
         self._has_base = False
         self._is_catching_up = False
+        self.jump: TimeJump | None = None
+        """The jump that this clock has made, unless a log entry has set the clock since."""
 
     def observe(self, latest: Instant) -> None:
         """Synchronize this clock with the leader's, using the timestamp of a Raft log entry just received from it. Network
         delay is ignored.
         """
         self._last, self._last_at, self._has_base = latest, self._clock.elapsed(), True
+        self.jump = None
+
+    def rewind(self, latest: Instant) -> None:
+        """Continue from a log entry that has set the cluster time back. It may be an old one that is replayed at startup."""
+        self._last, self._last_at, self.jump = latest, self._clock.elapsed(), None
 
     def now(self, latest: Instant, is_fencing: IsFencing) -> Instant:
         """Return the timestamp for the next Raft log entry. `latest` is the timestamp of the latest entry."""
@@ -84,6 +93,8 @@ class ClusterTime:
             return passed
         if not self._has_base:
             self._has_base = True
+            if self._last and offset >= MIN_JUMP:
+                self.jump = TimeJump(start=self._last, end=Instant(self._last + offset))
             return offset
         self._is_catching_up = True
         return min(offset, int(passed * FASTEST))

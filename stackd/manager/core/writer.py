@@ -19,11 +19,12 @@ from typing import Protocol
 from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.base.ids import Entropy
 from stackd.base.time import Instant, SteadyClock
-from stackd.engine.admit.inputs import FullPass, Input, Rejected, Reply, Wake
+from stackd.engine.admit.inputs import FullPass, Input, Rejected, Reply, ReportClock, Wake
 from stackd.engine.state.faults import FAULT
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import Changes, Store, Tables, View, encode_transaction
+from stackd.engine.state.time_jumps import TimeJump
 from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
 from stackd.manager.core.faults import FaultLog, Work
@@ -105,6 +106,7 @@ class Writer:
         self._consensus = consensus
         self._clock = clock
         self._time = ClusterTime(clock)
+        self._reported_jump: TimeJump | None = None
         self._entropy = entropy
         self._follows = follows
         self._decide_on = decide
@@ -208,6 +210,10 @@ class Writer:
                 changes = self.store.apply(entry.index, entry.data)
             if self.view.now > before and self._follows():
                 self._time.observe(self.view.now)
+            elif self.view.now < before:
+                self._time.rewind(self.view.now)
+                if self._leading:
+                    self._start_over()
             for listener in self._listeners:
                 self._notify(listener, changes)
             self.applied.advance(entry.index)
@@ -252,8 +258,7 @@ class Writer:
         """
         try:
             await self.applied.wait_for(await self._consensus.read_barrier())
-            self._timers.clear()
-            self._inbox.put(Submission((FullPass(cluster_id=self._cluster_id),)))
+            self._start_over()
             self._leading = True
             while True:
                 batch, now = await self._next_batch()
@@ -266,12 +271,21 @@ class Writer:
             self._ready.clear()
             self._inbox.fail_all(NotLeader())
 
+    def _start_over(self) -> None:
+        """Have the whole state reconciled, which sets all timers again."""
+        self._timers.clear()
+        self._reported_jump = None
+        self._inbox.put(Submission((FullPass(cluster_id=self._cluster_id),)))
+
     async def _next_batch(self) -> tuple[list[Submission], Instant]:
         """Wait for a client command, an agent's report or a due timer. Return the batch of them to process next, and the
         timestamp for the resulting Raft log entry.
         """
         while True:
             now = self.cluster_time()
+            if (jump := self._time.jump) is not None and jump != self._reported_jump:
+                self._reported_jump = jump
+                self._inbox.put(Submission((ReportClock(wall_time=now, jump=jump),)))
             if due := self._timers.take_due(now):
                 self._inbox.put(Submission((Wake(services=due, whole=False),)))
             if batch := self._inbox.take_batch():
@@ -388,7 +402,7 @@ class Writer:
             return
         for at, pending in enumerate(batch):
             try:
-                await self._decide([pending], now, term)
+                await self._decide([pending], min(now, self.cluster_time()), term)  # the time may have been rewound
             except BaseException:
                 self._inbox.put_back(batch[at + 1 :])
                 raise

@@ -13,6 +13,7 @@ from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.time_jumps import MIN_JUMP
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
 from stackd.manager.ingress.acme_orders import AcmeOrders
@@ -75,7 +76,7 @@ class CertificateReconciler:
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
         wanted = wanted_hosts(view)
-        due = sorted(host for host in wanted if internal_ca.is_private_name(host) and _is_due(view.certificates.get(host), now))
+        due = sorted(host for host in wanted if internal_ca.is_private_name(host) and _is_due(view, host, now))
         expired = tuple(
             row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now
         )
@@ -89,9 +90,7 @@ class CertificateReconciler:
         if due:
             await self._sign(view, due, now)
         self._orders.set_hosts(
-            sorted(
-                host for host in wanted if not internal_ca.is_private_name(host) and _is_due(view.certificates.get(host), now)
-            )
+            sorted(host for host in wanted if not internal_ca.is_private_name(host) and _is_due(view, host, now))
         )
 
     def _check_secrets(self, view: View) -> tuple[dict[str, CertificateOrder], tuple[tuple[str, Instant], ...]]:
@@ -114,7 +113,7 @@ class CertificateReconciler:
         Raft log entry stays small and early names need not wait for later ones.
         """
         root = view.certificates.get(ROOT)
-        if root is None or _is_due(root, now):
+        if root is None or _is_due(view, ROOT, now):
             cluster = view.cluster.id if view.cluster is not None else ""
             chain, key = await self._off_loop(internal_ca.new_root, cluster, now)
             root = self._sealed(ROOT, chain, key, now)
@@ -143,5 +142,9 @@ def _issued(root: bytes, key: bytes, hosts: Sequence[str], now: Instant) -> list
     return [internal_ca.issue(root, key, host, now) for host in hosts]
 
 
-def _is_due(certificate: Certificate | None, now: Instant) -> bool:
-    return certificate is None or certificate.renew_at <= now
+def _is_due(view: View, host: str, now: Instant) -> bool:
+    """Return True if a certificate is missing or old, or was issued while the clock was ahead. The cluster time must confirm
+    that, or a clock that is behind would replace good certificates.
+    """
+    certificate = view.certificates.get(host)
+    return certificate is None or certificate.renew_at <= now or certificate.issued_at > max(now, view.now) + MIN_JUMP

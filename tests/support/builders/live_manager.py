@@ -189,6 +189,7 @@ class LiveManager:
         self.local_images: set[str] = set()
         """The image tags that were built on the manager's node."""
         self._threads = threads
+        self.clock = VirtualClock()
         self.writer: Writer
         self.calls: RpcRouter
         self._group: asyncio.TaskGroup
@@ -197,7 +198,7 @@ class LiveManager:
     async def running(self, *, node: bool = True) -> AsyncIterator[LiveManager]:
         snapshot = await self.consensus.start()
         store = Store() if snapshot is None else Store.restore(snapshot)
-        self.writer = Writer(store, self.consensus, VirtualClock(), random.Random(7))
+        self.writer = Writer(store, self.consensus, self.clock, random.Random(7))
         self.writer.listen(self._work)
         control = Control(
             identity=ManagerIdentity(node_id=NODE, version="1.2.3", data_dir="/var/lib/stackd", pid=42),

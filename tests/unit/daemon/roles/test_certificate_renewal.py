@@ -24,7 +24,7 @@ from stackd.manager.auth.issuer import new_authority
 from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.keys import Purpose, RootKey
-from stackd.simulation.loop import run
+from stackd.simulation.loop import EPOCH, VirtualClock, run
 
 BEGIN = Instant(1_800_000_000 * SECOND)
 
@@ -196,5 +196,18 @@ def test_manager_renews_its_expired_certificate_with_its_local_copy_of_the_clust
         assert node.credentials.material() == before  # another cluster's key can't sign, and causes no error
         renew_if_expired(node.credentials, copy, sealer, LoopClock())
         assert node.credentials.presented.not_after > LoopClock().now() + 89 * DAY
+
+    run(scenario())
+
+
+def test_certificate_from_a_clock_that_was_ahead_is_replaced(node: Node) -> None:
+    async def scenario() -> None:
+        sealer, ahead = RootKey.generate().sealer(Purpose.AUTHORITY), VirtualClock(BEGIN - EPOCH + 120 * DAY)
+        copy = CaCopy(node.home.path)
+        copy.save(new_authority(sealer, "c1", BEGIN))
+        renew_if_expired(node.credentials, copy, sealer, ahead)
+        assert not node.credentials.presented.is_valid(LoopClock().now())
+        renew_if_expired(node.credentials, copy, sealer, LoopClock())
+        assert node.credentials.presented.is_valid(LoopClock().now())
 
     run(scenario())

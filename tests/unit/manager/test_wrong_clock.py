@@ -1,0 +1,85 @@
+"""The cluster time recovers after a manager has started with a wrong clock."""
+
+from __future__ import annotations
+
+import asyncio
+import typing
+from contextlib import asynccontextmanager
+
+import pytest
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.records import Record
+from stackd.base.time import DAY, MINUTE, SECOND
+from stackd.engine.admit.inputs import RaiseLevel, ReportClock
+from stackd.engine.slots.fence import fence_end
+from stackd.engine.state.time_jumps import CALENDAR_TIMES, TimeJump
+from stackd.manager.cluster.clock_watch import clock_watch
+from stackd.simulation.loop import run
+from tests.support.builders.engine import ToyCluster, a_spec
+from tests.support.builders.live_manager import LiveManager
+from tests.support.raft.memory_consensus import MemoryLog
+
+
+@asynccontextmanager
+async def booted(log, days):
+    """Run a manager whose clock is off by `days`."""
+    manager = LiveManager(log=log)
+    manager.clock.drift = days * DAY
+    async with manager.running():
+        await manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        watch = asyncio.create_task(clock_watch(manager.writer, manager.clock).run())
+        await asyncio.sleep(1)
+        yield manager
+        watch.cancel()
+    await manager.consensus.close()
+
+
+@pytest.mark.parametrize("boots", [(0, 120, 0), (0, 120, 121, 0), (0, 120, 0, 3), (0, 2, -400, 2)])
+def test_cluster_time_and_events_are_right_after_the_last_boot(boots):
+    async def scenario():
+        log = MemoryLog()
+        for days in boots:
+            async with booted(log, days) as manager:
+                time = manager.writer.cluster_time()
+                assert time >= manager.view.cluster.created_at
+        assert abs(time - manager.clock.now()) < MINUTE
+        assert max(event.at for event in manager.view.events.values()) <= time
+
+    run(scenario())
+
+
+def test_cluster_time_recovers_without_a_restart():
+    async def scenario():
+        log = MemoryLog()
+        async with booted(log, 0):
+            pass
+        async with booted(log, 120) as manager:
+            manager.clock.drift = 0
+            await asyncio.sleep(31)
+            assert abs(manager.writer.cluster_time() - manager.clock.now()) < SECOND
+
+    run(scenario())
+
+
+def test_rewind_keeps_the_length_of_a_pending_fence_and_earlier_times():
+    cluster = ToyCluster(checked=False)
+    cluster.run(a_spec(fence=True))
+    cluster.settle()
+    (task,) = cluster.tasks()
+    jump = TimeJump(start=cluster.now, end=cluster.now + 120 * DAY)
+    cluster.now = jump.end
+    cluster.submit(ReportClock(wall_time=jump.end, jump=jump))
+    cluster.crash(1)
+    length = fence_end(cluster.view, task) - cluster.now
+
+    cluster.submit(ReportClock(wall_time=jump.start + MINUTE))
+
+    old, new = cluster.tasks()
+    assert fence_end(cluster.view, old) == new.gate.not_before == jump.start + MINUTE + length
+    assert old.created_at == task.created_at
+
+
+def test_calendar_times_name_existing_fields():
+    stored = [kind for kind in Record.__subclasses__() if kind.__module__.startswith(("stackd.engine", "stackd.spec"))]
+    assert {f"{kind.__name__}.{name}" for kind in stored for name in typing.get_type_hints(kind)} >= CALENDAR_TIMES
