@@ -99,14 +99,17 @@ async def drain_replacement_crashes_on_probation(driver: ScenarioDriver) -> None
 
 
 async def nodes_are_down_for_a_day(driver: ScenarioDriver) -> None:
-    """Keep the nodes down for a day. Their tasks must be marked as orphaned automatically."""
+    """Keep the nodes down for a day. Their tasks must be marked as orphaned, but only once another replica runs."""
     await driver.deploy(a_service(everywhere=True))
     for node in driver.cluster.nodes:
         await driver.cluster.kill_agent(node)
     await asyncio.sleep(DAY_SECONDS + 600.0)
-    if not driver.tasks_in(TaskState.ORPHANED):
-        raise Violation("the tasks of the lost nodes were not marked as orphaned")
-    for node in driver.cluster.nodes:
+    if driver.tasks_in(TaskState.ORPHANED):
+        raise Violation("the only tasks that may still serve were marked as orphaned")
+    first, *others = driver.cluster.nodes
+    driver.cluster.start_agent(first)
+    await driver.until(lambda: driver.tasks_in(TaskState.ORPHANED), "the tasks of the lost nodes are marked as orphaned")
+    for node in others:
         driver.cluster.start_agent(node)
     await driver.cluster.wait_converged()
 

@@ -65,8 +65,7 @@ class Rewind(Record):
 
 
 def disproved_jump(jumps: Iterable[TimeJump], wall_time: Instant) -> TimeJump | None:
-    """Return the jump that skipped the time which the clock now shows. A clock that shows any other past time is itself wrong.
-    """
+    """Return the jump that skipped the time which the clock now shows. At any other past time, the clock is wrong."""
     return next((jump for jump in jumps if jump.start <= wall_time <= jump.end - MIN_JUMP), None)
 
 

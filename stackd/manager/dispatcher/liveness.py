@@ -108,8 +108,7 @@ class Liveness:
             absence.reason = ""
 
     async def _report_down(self, node_id: NodeId, absence: _Absence, *, host_answers: bool) -> None:
-        """Store that a node is down. If it reconnects meanwhile, its registration is applied afterwards and takes precedence.
-        """
+        """Store that a node is down. If it reconnects meanwhile, its registration is applied afterwards and wins."""
         if self._absent.get(node_id) is absence:
             await self._submit(
                 ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE, host_answers=host_answers)
