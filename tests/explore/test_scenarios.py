@@ -27,6 +27,7 @@ SCENARIOS = {
     "approval late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
     "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
     "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
+    "data stop-daemon good return-node": "a release waits for a database that runs without its daemon",
     "data lose-disk restore back-up reset-disk": "a database starts on no empty or reset disk",
 }
 

@@ -118,6 +118,14 @@ async def reset_disk(run):
     await _reboot_with(run, run.world.saved_disks[_home(run)])
 
 
+@data_operation("stop-daemon", lambda run: run.running("web") and _home(run) not in run.lost)
+async def stop_daemon(run):
+    """Stop the daemon beside the database, which keeps writing. `return-node` starts it again."""
+    run.lost.add(node := _home(run))
+    await run.world.cluster.kill_agent(run.world.cluster.nodes[node])
+    run.expect_effects_within(25)
+
+
 @data_operation("cut-target", lambda run: run.world.target.is_reachable)
 async def cut_target(run):
     run.world.target.is_reachable = False

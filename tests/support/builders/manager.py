@@ -92,9 +92,13 @@ class DispatcherHarness:
         self.failure: Exception | None = None
         self.removes_at_once = False
         self.write_seconds = 0.0
+        self.live_hosts: set[str] = set()
         self.dispatcher: Dispatcher | None = None
         self.write(*rows)
-        self.dispatcher = Dispatcher(self.store.view, self.submit, unseal)
+        self.dispatcher = Dispatcher(self.store.view, self.submit, unseal, probe=self._probe)
+
+    async def _probe(self, address: str) -> bool:
+        return address in self.live_hosts
 
     async def submit(self, command: Input) -> Reply:
         if self.failure is not None:

@@ -7,17 +7,24 @@ import typing
 from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import Record
 from stackd.base.time import DAY, MINUTE, SECOND
-from stackd.engine.admit.inputs import RaiseLevel, ReportClock
+from stackd.engine.admit.inputs import RaiseLevel, ReportClock, UpdateNode
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.time_jumps import CALENDAR_TIMES, TimeJump
+from stackd.engine.state.values import SYSTEM
 from stackd.manager.cluster.clock_watch import clock_watch
+from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.simulation.loop import run
-from tests.support.builders.engine import ToyCluster, a_spec
-from tests.support.builders.live_manager import LiveManager
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.stack import Route
+from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import NODE, LiveManager, at_once
 from tests.support.raft.memory_consensus import MemoryLog
 
 
@@ -58,6 +65,23 @@ def test_cluster_time_recovers_without_a_restart():
             manager.clock.drift = 0
             await asyncio.sleep(31)
             assert abs(manager.writer.cluster_time() - manager.clock.now()) < SECOND
+
+    run(scenario())
+
+
+def test_route_certificate_is_replaced_after_a_clock_that_was_ahead_but_not_by_one_that_is_behind():
+    async def issued_on_day(log, days):
+        async with booted(log, days) as manager:
+            await manager.submit(UpdateNode(id=NODE, labels=((ENTRY_LABEL, "on"),), principal=SYSTEM))
+            routed = settings(routes=(Route(host="app.test", port=80),))
+            await manager.apply(a_stack("shop", replace(a_service(), settings=routed)))
+            parts = lambda: manager.view, manager.writer.submit, manager.key, manager.clock
+            await CertificateReconciler(*parts, AcmeOrders(*parts, float, int), at_once).reconcile()
+            return (manager.view.certificates["app.test"].issued_at - manager.view.cluster.created_at) // DAY
+
+    async def scenario():
+        log = MemoryLog()
+        assert [await issued_on_day(log, days) for days in (0, 120, 1, -400)] == [0, 120, 1, 1]
 
     run(scenario())
 

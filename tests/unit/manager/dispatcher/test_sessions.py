@@ -35,6 +35,7 @@ from stackd.engine.state.values import ManagerStatus, NodeDescription, NodeState
 from stackd.manager.control.logs import read_task_log
 from stackd.raft.consensus import NotLeader
 from stackd.simulation.loop import run
+from stackd.spec.stack import Mount, MountType
 from tests.support.builders.manager import (
     NODE,
     NOW,
@@ -277,6 +278,20 @@ def test_leader_does_not_count_its_own_pause_against_a_node(pause) -> None:
         assert NodeState.DOWN in states(harness)
 
     scenario(main)
+
+
+def test_silent_host_with_data_is_probed_until_it_stops_answering() -> None:
+    async def main(harness, connect):
+        harness.live_hosts.add("192.0.2.1")
+        await asyncio.sleep(50)
+        harness.live_hosts.clear()
+        await asyncio.sleep(100)
+        assert [one.host_answers for one in harness.inputs] == [True, True, False]
+
+    spec, mounts = a_spec(), (Mount(type=MountType.VOLUME, source="data", target="/data"),)
+    row = replace(a_spec_row(spec), spec=replace(spec, container=replace(spec.container, mounts=mounts)))
+    running, node = replace(a_task_status(), state=TaskState.RUNNING), replace(a_node_status(), address="192.0.2.1")
+    scenario(main, *ROWS, row, running, node)
 
 
 def test_node_that_closes_its_stream_is_marked_disconnected_and_later_down() -> None:
