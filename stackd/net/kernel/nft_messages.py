@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 
-NEW_TABLE, NEW_CHAIN, NEW_RULE, DELETE_RULE, NEW_SET, NEW_ELEMENTS = 0, 3, 6, 8, 9, 12
+NEW_RULE, DELETE_RULE, NEW_SET, NEW_ELEMENTS = 6, 8, 9, 12
 CREATE, APPEND = 0x400, 0x800
 
 _SUBSYSTEM, _GET_TABLE = 10, 1
