@@ -43,6 +43,7 @@ from stackd.daemon.options import Observer, UpOptions
 from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
 from stackd.daemon.state.data_dir import DataDir, NodeMode
+from stackd.daemon.systemd_watchdog import feed_watchdog
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
@@ -90,9 +91,11 @@ class Node:
         self._check_source()
         try:
             async with asyncio.TaskGroup() as group:
+                feeding = group.create_task(feed_watchdog(os.environ, self.supervisor.has_autolock), name="watchdog")
                 group.create_task(self.supervisor.run(), name="supervisor")
                 await self.supervisor.wait_past(0)
                 yield
+                feeding.cancel()
                 self.supervisor.stop()
         except ExceptionGroup as errors:
             if (error := reason_of(errors)) is None:

@@ -46,6 +46,10 @@ TimeoutStopSec=30
 Restart=always
 RestartSec=2
 
+# Restart a daemon whose event loop hangs. A manager with autolock turns this off, because it would stay locked.
+WatchdogSec=120
+WatchdogSignal=SIGKILL
+
 # The daemon creates the tasks' cgroups. Tasks without limits stay in the unit's cgroup, which is unlimited.
 # Task cgroups are siblings of the daemon's. systemd before 254 warns about DelegateSubgroup, and they are created elsewhere.
 Delegate=yes
