@@ -24,10 +24,12 @@ from stackd.agent.logs.archive import LogArchive
 from stackd.agent.logs.search import NodeLogs
 from stackd.agent.logs.streams import LogStreams
 from stackd.agent.node_describer import NodeDescriber
+from stackd.agent.offline.mode import OfflineMode, OfflineSettings
 from stackd.agent.routing_mesh import RoutingMeshNode, acknowledge_barrier, report_networks
 from stackd.agent.swarm_migration import handle_migration_request
 from stackd.agent.tasks.lease_keeper import LeaseKeeper
 from stackd.agent.tasks.mounted_files import MountedFiles
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.agent.tasks.status_reporter import StatusReporter
 from stackd.agent.tasks.task_set import OutOfSequence, TaskSet
@@ -124,6 +126,7 @@ class Agent:
         monitor: HostMonitor | None = None,
         access_log: Path | None = None,
         log_archive: Path | None = None,
+        offline: OfflineSettings | None = None,
     ) -> None:
         """Create an agent.
 
@@ -131,7 +134,7 @@ class Agent:
         `on_goodbye` the message with which a manager ends a session. A single-node cluster needs none of these three. `files`
         provides the files that stacks from git mount. `cache` is restic's cache directory; without it the node can't make
         backups. `monitor` watches the host's firewall and the paths to other nodes. The logs of removed tasks are kept in the
-        directory `log_archive`.
+        directory `log_archive`. With `offline` and `monitor`, the node looks after its tasks while it has no leader.
         """
         self._node_id = node_id
         self._executor = executor
@@ -148,6 +151,8 @@ class Agent:
         self._monitor = monitor
         self._archive = LogArchive(log_archive, clock) if log_archive else None
         self._ingress = IngressNode(executor.networks, access_log, self.send_heartbeat_now)
+        self._offline_settings = offline
+        self._offline: OfflineMode | None = None
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
         self._reporter = StatusReporter()
@@ -198,6 +203,16 @@ class Agent:
     def description(self) -> NodeDescription:
         """Return the latest description of this node, with its warnings."""
         return self._describer.description
+
+    def local_tasks(self) -> list[tuple[TaskRunner, str]]:
+        """Return this node's tasks, each with the reason why it waits for a leader, or ""."""
+        reasons = self._offline.waiting() if self._offline is not None else {}
+        runners = self._tasks.runners() if self._tasks is not None else []
+        return [(one, f"it needs {one.waits_for}" if one.waits_for else reasons.get(one.assignment.id, "")) for one in runners]
+
+    async def local_logs(self) -> NodeLogs:
+        """Return a reader of this node's logs. Raises Unavailable if the executor doesn't start."""
+        return NodeLogs(await self._restored_tasks(), self._archive)
 
     def ingress_latency_seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent ingress route changes took to go live, in seconds."""
@@ -282,6 +297,11 @@ class Agent:
                     group.create_task(collector.run(self._describer.disk_percent), name="image collector")
                 if self._archive is not None:
                     group.create_task(self._archive.run(), name="log archive")
+                if self._offline_settings is not None and self._monitor is not None:
+                    self._offline = OfflineMode(
+                        self._offline_settings, self._clock, tasks, self._mesh, self._ingress, self._monitor
+                    )
+                    group.create_task(self._offline.run(), name="offline")
                 self._connection_task = group.create_task(self._stay_connected(tasks, lease), name="contact")
         finally:
             if self._monitor is not None:
@@ -295,6 +315,8 @@ class Agent:
         while True:
             self._welcomed = self._redirected = False
             reason = self._disconnect_reason = await self._run_session(tasks, lease)
+            if self._offline is not None:
+                self._offline.on_disconnect()
             if self._welcomed or self._redirected:
                 backoff.reset()
             log.info("no manager connection: node=%s reason=%s", self._node_id, reason)
@@ -412,6 +434,8 @@ class Agent:
                     lease.save()
                     if message.complete:
                         self._reporter.resync((task.status for task in message.tasks), tasks.statuses())
+                        if self._offline is not None:
+                            self._offline.on_assignments()
                 case LogRequest() | LogSearch() | LogLookup():
                     logs.handle(message)
                 case UsageRequest():

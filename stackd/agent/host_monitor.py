@@ -45,6 +45,7 @@ class HostMonitor:
     def __init__(self, *, uses_docker: bool, more_warnings: Callable[[], Iterable[NodeWarning]] = tuple) -> None:
         self.repair_count = 0
         """Number of times that stackd's rules in the firewall were restored or moved after a change by another program."""
+        self.peers = ProbePeers()
         self._uses_docker = uses_docker
         self._more_warnings = more_warnings
         self._firewall = FirewallReconciler()
@@ -64,7 +65,13 @@ class HostMonitor:
 
     def set_peers(self, peers: ProbePeers) -> None:
         """Set the nodes with which this node exchanges probes."""
+        self.peers = peers
         self._prober.set_peers(peers)
+
+    @property
+    def heard(self) -> frozenset[str]:
+        """Return the addresses of the peers whose probes are arriving."""
+        return self._prober.heard
 
     def add_results(self, description: NodeDescription) -> NodeDescription:
         """Add the host's routes, firewall and warnings, and the results of the probes, to a node description."""

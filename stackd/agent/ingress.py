@@ -21,7 +21,7 @@ from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.engine.state.values import Attachment, NodeDescription
-from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.desired_state import NO_INGRESS, NodeIngress
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.ingress.traffic import TrafficReport
 from stackd.net.kernel import namespaces
@@ -47,6 +47,10 @@ class IngressNode:
         """Return a warning if this node's ingress proxy can't serve requests, else ""."""
         warning = self._proxy.warning if self._proxy is not None else ""
         return f"{INGRESS_ERROR_PREFIX}: {warning}" if warning else ""
+
+    @property
+    def desired(self) -> NodeIngress:
+        return self._proxy.desired if self._proxy is not None else NO_INGRESS
 
     def latency_seconds(self, quantile: float) -> float:
         """Return the given quantile of the time that recent route changes took to go live, in seconds."""

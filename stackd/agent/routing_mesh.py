@@ -28,7 +28,7 @@ from stackd.api.rpc.stream import Stream
 from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.kernel import sock_diag
-from stackd.net.routing_mesh.desired_state import NodeMeshPorts
+from stackd.net.routing_mesh.desired_state import NO_MESH, NodeMeshPorts
 from stackd.net.routing_mesh.members import address_feature
 from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
@@ -116,6 +116,14 @@ class RoutingMeshNode:
         """Apply the manager's list of ports that the routing mesh publishes on every node."""
         if self._mesh is not None:
             self._mesh.submit(message)
+
+    @property
+    def desired(self) -> NodeMeshPorts:
+        return self._mesh.desired if self._mesh is not None else NO_MESH
+
+    def set_dead_hosts(self, hosts: frozenset[str]) -> None:
+        if self._mesh is not None:
+            self._mesh.set_dead_hosts(hosts)
 
     async def prepare_for_traffic(self) -> None:
         """Set up the routing mesh to receive traffic from other nodes before any port is published, and wait until the kernel

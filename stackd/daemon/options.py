@@ -16,6 +16,7 @@ class UpOptions:
     - `source_dir` or `git`: the source. With neither, the daemon only serves.
     - `waits`: with an empty data directory, wait for a command to create or join a cluster, as `stackd daemon` does. Otherwise
       create a single-node cluster.
+    - `waits_for_leader`: restart nothing while no leader is reachable.
     - `executor`: auto, docker or process. auto is resolved once per data directory.
     - `docker_host`: "" means $DOCKER_HOST or Docker's default socket.
     - `interval_ns`: the poll interval of a git source.
@@ -38,6 +39,7 @@ class UpOptions:
     docker_host: str = ""
     log_level: str = "warning"
     waits: bool = False
+    waits_for_leader: bool = False
     metrics_address: str = ""
     hooks_address: str = ""
     docker_address: str = ""

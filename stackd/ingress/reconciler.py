@@ -97,7 +97,7 @@ class IngressReconciler:
         self._host = host
         self._on_canary_traffic = on_canary_traffic
         self._access_log = access_log
-        self._desired = self._received = NO_INGRESS
+        self.desired = self._received = NO_INGRESS
         """The last whole update, and the same with the parts of an update that is still arriving."""
         self._apply_seconds = LatencyWindow()
         self._has_removed_orphans = False
@@ -145,7 +145,7 @@ class IngressReconciler:
         for _, message in updates:
             self._received = merge_ingress_update(self._received, message)
             if not message.is_continued:
-                self._desired = self._received
+                self.desired = self._received
         if not all(message.is_continued for _, message in updates):
             self._try_apply(has_changed=True, is_check=False)
             self._apply_seconds.record(time.monotonic() - updates[0][0])
@@ -168,7 +168,7 @@ class IngressReconciler:
         interval = CANARY_CHECK_SECONDS if self._runtime is not None and self._runtime.has_canaries else CHECK_INTERVAL_SECONDS
         if self._runtime is not None and self._runtime.is_draining:
             return min(interval, self._drain_backoff.next_delay())  # draining a WebSocket can take hours
-        return interval if self._desired.ports is not None else None
+        return interval if self.desired.ports is not None else None
 
     def _try_apply(self, *, has_changed: bool, is_check: bool) -> None:
         """Start, update or stop HAProxy to match the desired HTTP routes, and store any failure in `warning`. The slower check
@@ -176,12 +176,12 @@ class IngressReconciler:
         update.
         """
         try:
-            if self._desired.ports is None or not self._desired.sites:
+            if self.desired.ports is None or not self.desired.sites:
                 if has_changed:
                     self._stop()
                 warning = ""
             else:
-                warning = self._apply(self._desired, self._desired.ports, has_changed=has_changed, is_check=is_check)
+                warning = self._apply(self.desired, self.desired.ports, has_changed=has_changed, is_check=is_check)
         except (OSError, StackdError) as error:
             warning = error.message if isinstance(error, StackdError) else error.strerror or str(error)
             self._runtime = None  # read HAProxy's state again on the next pass
@@ -266,11 +266,11 @@ class IngressReconciler:
             inside = partial(self._host.inside, folder / NAMESPACE)
 
             def start(certificates: dict[str, bytes]) -> subprocess.Popen[bytes]:
-                tables = plan_tables(self._desired, {}, (), certificates, has_lua=options.has_lua)
+                tables = plan_tables(self.desired, {}, (), certificates, has_lua=options.has_lua)
                 return start_proxy(program, options, folder, listeners, tables, certificates, self._access_log, inside)
 
             try:
-                self._children.append(start(certificates_in(self._desired)))
+                self._children.append(start(certificates_in(self.desired)))
             except StackdError:  # one bad certificate must not stop all routes; they are loaded singly afterwards
                 self._children.append(start({}))
         self.traffic.restart()

@@ -88,6 +88,8 @@ class TaskRunner:
         """Raises TaskFault if a volume doesn't hold the data that the cluster has recorded for it."""
         self.archive_log: Operation = _nothing
         """Keeps the task's log before the task is removed."""
+        self.is_restarting = False
+        """If True, `run()` returns once the finished task is gone from the host, so that a new runner can take its place."""
         self._observer = TaskObserver(self, controller)
         self._task = task
         self._context = context
@@ -143,7 +145,7 @@ class TaskRunner:
     def discard(self) -> None:
         """Stop, remove and forget the task, because the manager no longer has it."""
         if not self._discarded:
-            self._discarded = True
+            self._discarded, self.is_restarting = True, False
             self._set_assignment(msgspec.structs.replace(self.assignment, desired=TaskState.REMOVE))
 
     @property
@@ -254,15 +256,15 @@ class TaskRunner:
                 assert_never(unknown)
 
     def _when_dependencies_arrive(self, operation: Operation) -> Operation:
-        return self._await_dependencies if self._missing() else operation
+        return self._await_dependencies if self.missing() else operation
 
     def _operation_when_finished(self) -> Operation:
         """Return the next lifecycle step of a finished task: remove its container, delete its saved state, or wait. The
         container and its logs are kept until the manager deletes the task.
         """
-        if self.assignment.desired == TaskState.REMOVE and not self._removed:
+        if (self.is_restarting or self.assignment.desired == TaskState.REMOVE) and not self._removed:
             return self._remove
-        return self._forget if self._discarded else self._idle
+        return self._forget if self._discarded or self.is_restarting else self._idle
 
     async def _perform(self, operation: Operation) -> None:
         """Run one lifecycle step of the task, retrying transient errors until it finishes or the desired state calls for
@@ -328,9 +330,9 @@ class TaskRunner:
         """Return a description of what the task needs from a manager to continue, or "" if it isn't blocked."""
         if self._running == self._await_lease:
             return _LEASE
-        return self._missing() if self._running == self._await_dependencies else ""
+        return self.missing() if self._running == self._await_dependencies else ""
 
-    def _missing(self) -> str:
+    def missing(self) -> str:
         """Return a description of the configs, secrets and networks that the manager hasn't sent yet, or ""."""
         container = self._task.spec.container
         files = sum(ref.digest not in self._context.files for ref in (*container.configs, *container.secrets))
@@ -340,7 +342,7 @@ class TaskRunner:
         return " and ".join([*parts, f"{networks} networks"] if networks else parts)
 
     async def _await_dependencies(self) -> None:
-        self._set_message(f"waiting for {self._missing()} from the manager")
+        self._set_message(f"waiting for {self.missing()} from the manager")
         await self._idle()
 
     async def _await_lease(self) -> None:
@@ -450,7 +452,8 @@ class TaskRunner:
         self._removed = True
 
     async def _forget(self) -> None:
-        self._store.delete(self.assignment.id)
+        if not self.is_restarting:
+            self._store.delete(self.assignment.id)
         self._released = True
 
     async def _idle(self) -> None:

@@ -1,15 +1,15 @@
 """The task runners of a node, kept in line with the manager's assignments.
 
 After a complete set of assignments, every task that isn't in the set is being removed. An incremental update applies only to
-the message directly before it. The contents of configs and secrets are held here, in memory only.
+the message directly before it. The contents of secrets are held here, in memory only.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections import ChainMap, Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 
@@ -23,7 +23,7 @@ from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, Ta
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.agent.tasks.volume_inventory import VolumeInventory
-from stackd.api.agent.messages import Assignment, Assignments
+from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
@@ -82,6 +82,10 @@ class TaskSet:
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
         self._networks: dict[str, NetworkSpec] = {}
+        self._configs: dict[BlobDigest, FileContent] = {}
+        self._saved_contents: dict[BlobDigest, bytes] = {}
+        self._saved_networks: dict[str, NetworkSpec] = {}
+        """From before the agent's start, for the tasks that may run without a leader."""
         self.inventory = VolumeInventory(executor.volumes, store, lambda name: bool(self.users_of(name)))
         self._spared: list[TaskId] = []
         """Tasks that the manager doesn't know, but that keep running because their copy of a volume may be the right one."""
@@ -116,6 +120,21 @@ class TaskSet:
         needs.
         """
         return [what for runner in self._runners.values() if (what := runner.waits_for)]
+
+    def public_inputs(self) -> tuple[tuple[FileContent, ...], tuple[NetworkSpec, ...]]:
+        """Return the configs and the networks that the tasks need. Unlike secrets, they may be written to disk."""
+        return tuple(self._configs.values()), tuple(self._networks.values())
+
+    def use_saved_inputs(self, configs: Iterable[FileContent], networks: Iterable[NetworkSpec]) -> None:
+        """Use an earlier agent's `public_inputs` until a leader sends its own."""
+        self._saved_contents.update((one.digest, one.data) for one in configs)
+        self._saved_networks.update((one.name, one) for one in networks)
+        self._wake_runners()
+
+    def restart(self, runner: TaskRunner) -> None:
+        """Run a finished task again, in a new container. That is called off if a leader returns before the old one is gone."""
+        runner.is_restarting = not self._is_host_stopping
+        runner.reconsider()
 
     def users_of(self, volume: str) -> list[TaskRunner]:
         """Return the state machines of this node's tasks that use a volume and are in a state from PREPARING to RUNNING."""
@@ -225,9 +244,17 @@ class TaskSet:
         earlier incremental message is missing, which only a complete set can repair.
         """
         if message.complete:
-            self._specs.clear()
-            self._contents.clear()
-            self._networks.clear()
+            for known in (
+                self._specs,
+                self._contents,
+                self._configs,
+                self._networks,
+                self._saved_contents,
+                self._saved_networks,
+            ):
+                known.clear()
+            for runner in self._runners.values():
+                runner.is_restarting = False
         elif message.sequence != self._sequence + 1:
             raise OutOfSequence(f"received assignments message {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
@@ -241,6 +268,7 @@ class TaskSet:
             self.inventory.expect(message.volumes or ())
         self._specs.update((content.digest, content.spec) for content in message.specs)
         self._contents.update((content.digest, content.data) for content in message.files)
+        self._configs.update((content.digest, content) for content in message.files if not content.secret)
         self._networks.update((network.name, network) for network in message.networks)
         for assignment in message.tasks:
             self._assign(assignment)
@@ -250,6 +278,7 @@ class TaskSet:
         for name in message.dropped:
             self._specs.pop(SpecDigest(name), None)
             self._contents.pop(BlobDigest(name), None)
+            self._configs.pop(BlobDigest(name), None)
         for name in message.dropped_networks:
             self._networks.pop(name, None)
         if message.files or message.networks:
@@ -315,8 +344,11 @@ class TaskSet:
             runner.reconsider()
 
     def _start_runner(self, stored: StoredTask) -> TaskRunner:
+        needs_leader = stored.assignment.has_movable_data or stored.assignment.desired is TaskState.COMPLETE
+        contents = self._contents if needs_leader else ChainMap(self._contents, self._saved_contents)
+        networks = self._networks if needs_leader else ChainMap(self._networks, self._saved_networks)
         context = TaskContext(
-            stored.assignment, self._files.with_local_paths(pin_image_digest(stored.spec)), self._contents, self._networks
+            stored.assignment, self._files.with_local_paths(pin_image_digest(stored.spec)), contents, networks
         )
         controller = self._executor.controller(context)
         runner = TaskRunner(stored, controller, context, self._store, self._on_status, self._clock)
@@ -366,6 +398,10 @@ class TaskSet:
 
     async def _run(self, runner: TaskRunner, slot: int) -> None:
         await runner.run()
+        if runner.is_restarting:
+            status = TaskStatus(id=runner.status.id, state=TaskState.ASSIGNED, at=self._clock.now(), ports=runner.status.ports)
+            self._start_runner(StoredTask(assignment=runner.assignment, spec=runner.spec, status=status))
+            return
         del self._runners[runner.assignment.id], self._by_slot[slot][runner.assignment.id]
         if not self._by_slot[slot]:
             del self._by_slot[slot]

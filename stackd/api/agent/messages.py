@@ -45,6 +45,8 @@ class Assignment(Record):
       doesn't ask for that.
     - `is_canary`: report the last log lines also when the task is stopped, because they may explain its error responses.
     - `network_task`: the task on the same node whose network namespace this one shares.
+    - `has_movable_data`: another node may take over the task's storage, so it must not restart without a leader.
+    - `restarts`: the attempts that its restart policy has used up.
     """
 
     id: TaskId
@@ -65,6 +67,8 @@ class Assignment(Record):
     runs_image: bool = False
     is_canary: bool = False
     network_task: TaskId = TaskId("")
+    has_movable_data: bool = True
+    restarts: tuple[Instant, ...] = ()
 
     @property
     def name(self) -> str:

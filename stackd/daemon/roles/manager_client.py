@@ -10,7 +10,7 @@ import random
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
+from stackd.api.agent.messages import DUPLICATE_NODE, FromAgent, FromManager, Goodbye
 from stackd.api.content import FETCH_CONTENT, FetchContentRequest
 from stackd.api.rpc.method import A, Q, Unary
 from stackd.api.rpc.stream import Stream
@@ -40,6 +40,8 @@ class ManagerClient:
         self._streamed_to = ""
         self.is_removed = False
         """True if the last manager to respond said that this node isn't in the cluster."""
+        self.is_refused = False
+        """True if a manager has called this node removed or a clone since it was last accepted."""
 
     def redirect(self, leader: str) -> None:
         """Record the leader's address ("" if it is unknown)."""
@@ -51,10 +53,11 @@ class ManagerClient:
         """
         self.redirect(goodbye.leader)
         self.is_removed = goodbye.code == ACCESS_DENIED
+        self.is_refused |= goodbye.code in (ACCESS_DENIED, DUPLICATE_NODE)
 
     def on_welcome(self) -> None:
         """Record that a manager has accepted this node."""
-        self.is_removed = False
+        self.is_removed = self.is_refused = False
 
     def managers(self, but: str = "") -> Iterator[str]:
         """Return the manager addresses to try, leader first, excluding this node's own (`but`)."""

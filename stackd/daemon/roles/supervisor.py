@@ -21,6 +21,7 @@ from stackd import __version__
 from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
+from stackd.agent.offline.mode import OfflineSettings
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
@@ -431,8 +432,14 @@ class Supervisor:
                 ),
                 access_log=self.data_dir.path / "access.log",
                 log_archive=self.data_dir.task_logs,
+                offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
+
+    def _offline_veto(self) -> str:
+        if self._leaving or (self.membership is not None and self.membership.manager_client.is_refused):
+            return "the cluster no longer accepts this node"
+        return "the daemon runs with --wait-for-leader" if self.options.waits_for_leader else ""
 
     def _is_manager(self) -> bool:
         """Return True if the files on disk make this node a manager, which holds even while it restarts in that role. A manager

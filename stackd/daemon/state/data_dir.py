@@ -151,10 +151,16 @@ class DataDir:
         """Delete the node's identity and all cluster data. Its tasks must already be gone."""
         for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs):
             shutil.rmtree(directory, ignore_errors=True)
+        self.offline_state.unlink(missing_ok=True)
         self.credentials = None
         self.remove_manager_state()
         forget_identity(self.path)
         self._identity = None
+
+    @property
+    def offline_state(self) -> Path:
+        """Return the file with what the node needs to start without a leader."""
+        return self.path / "offline"
 
     @property
     def log(self) -> Path:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from stackd.base.time import Instant
-from stackd.engine.slots.restart_policy import counted_restarts, restart_policy_of
+from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.restart_rules import counted_restarts
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 

@@ -27,6 +27,7 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.restart_rules import has_movable_data
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin
@@ -266,7 +267,7 @@ class NodeAssignments:
             return None
 
     def _assignment(self, task: Task) -> Assignment:
-        service = self._view.services.get(task.service_id)
+        service, row = self._view.services.get(task.service_id), self._view.specs.get(task.spec)
         return Assignment(
             id=task.id,
             service_id=task.service_id,
@@ -286,6 +287,8 @@ class NodeAssignments:
             runs_image=self._runs_image(task),
             is_canary=task.is_canary,
             network_task=task.network_task,
+            has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
+            restarts=task.restarts,
         )
 
     def _runs_image(self, task: Task) -> bool:

@@ -29,7 +29,8 @@ from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.data_history import (
     data_history,
 )
-from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Task
+from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
@@ -205,6 +206,9 @@ class Dispatcher:
                     session.touch_volumes()
                     if row.removing:
                         session.remove_volume(row.name)
+                case Service() if (spec := self._view.specs.get(row.spec)) and persistent_volumes(spec.spec):
+                    for task in self._view.tasks_of_service(row.id):  # a new `when_lost` replaces no task
+                        self._touch(task.node_id, task.id)
                 case Cluster():
                     for session in self._sessions.values():
                         session.register_again()

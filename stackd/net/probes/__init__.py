@@ -7,5 +7,6 @@ paths     the paths between nodes, and which nodes probe each other
 tracker   counts the rounds in which a node's probes were missing
 channels  sends and receives the frames
 advice    tells users how to open a path
+liveness  tells a silent daemon from a dead host
 prober    runs the rounds in a thread
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from stackd.engine.state.values import PathReport
@@ -34,6 +34,8 @@ class Prober:
 
     def __init__(self, on_change: Callable[[], None], round_seconds: float = ROUND_SECONDS) -> None:
         self.reports: tuple[PathReport, ...] = ()
+        self.heard: frozenset[str] = frozenset()
+        """The peers from which a probe arrived in the last round."""
         self._on_change = on_change
         self._round_seconds = round_seconds
         self._peers = ProbePeers()
@@ -63,20 +65,22 @@ class Prober:
         if time.monotonic() < self._next_round_at:
             return
         self._next_round_at = time.monotonic() + self._round_seconds
+        heard: set[str] = set()
         for path in PATH_NAMES:
             try:
-                self._probe(path)
+                heard.update(self._probe(path))
             except OSError as error:
                 self._stop(path)
                 if self._errors.get(path) != str(error):
                     self._errors[path] = str(error)
                     log.info("cannot probe the path to other nodes: path=%s error=%s", path, error)
+        self.heard = frozenset(heard)
         reports = tuple(filter(None, (self._paths[path].tracker.report for path in sorted(self._paths))))
         if reports != self.reports:
             self.reports = reports
             self._on_change()
 
-    def _probe(self, path: str) -> None:
+    def _probe(self, path: str) -> Collection[str]:
         here, hosts = self._peers.here, self._peers.hosts
         is_used = bool(hosts) and _has_path(path, here)
         if path in self._paths and not (is_used and self._paths[path].here == here):
@@ -85,7 +89,10 @@ class Prober:
             if path not in self._paths:
                 self._paths[path] = _ProbedPath(here, _open_channel(path, here), PathTracker(path))
             probed = self._paths[path]
-            probed.tracker.record_round(hosts, probed.channel.exchange(here, hosts))
+            heard = probed.channel.exchange(here, hosts)
+            probed.tracker.record_round(hosts, heard)
+            return heard
+        return ()
 
     def _stop(self, path: str) -> None:
         if probed := self._paths.pop(path, None):

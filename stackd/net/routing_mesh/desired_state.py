@@ -62,3 +62,12 @@ def merge_mesh_update(known: NodeMeshPorts, message: NodeMeshPorts) -> NodeMeshP
     ordered = tuple(sorted(after.values(), key=lambda one: (one.number, one.protocol)))
     senders = message.senders if message.complete else known.senders
     return msgspec.structs.replace(message, complete=True, entrances=ordered, senders=senders)
+
+
+def without_hosts(mesh: NodeMeshPorts, dead: frozenset[str]) -> NodeMeshPorts:
+    """Take hosts out of each port's backends. A port keeps them if it has no other, because they may only seem to be dead."""
+    ports = (
+        msgspec.structs.replace(port, shares=tuple(one for one in port.shares if one.host not in dead) or port.shares)
+        for port in mesh.entrances
+    )
+    return msgspec.structs.replace(mesh, entrances=tuple(ports)) if dead else mesh

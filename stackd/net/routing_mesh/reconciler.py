@@ -20,7 +20,7 @@ from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.tunnel import inner_mtu
 from stackd.net.routing_mesh import members, rules
-from stackd.net.routing_mesh.desired_state import NO_MESH, MeshPort, NodeMeshPorts, merge_mesh_update
+from stackd.net.routing_mesh.desired_state import NO_MESH, MeshPort, NodeMeshPorts, merge_mesh_update, without_hosts
 from stackd.net.routing_mesh.routes import MeshRoutes
 from stackd.util.reconciler import ReconcilerThread
 
@@ -59,7 +59,8 @@ class RoutingMeshReconciler:
         self._alias = OWNER_ALIAS + str(owner.resolve())[len(OWNER_ALIAS) - _ALIAS_BYTES :]
         self._find_owners = port_owners
         self._overrides_host = overrides_host
-        self._desired = NO_MESH
+        self.desired = NO_MESH
+        self._dead: frozenset[str] = frozenset()
         self._is_prepared = False
         self._routes = MeshRoutes()
         self._routed: tuple[str, tuple[str, ...]] | None = None
@@ -110,6 +111,12 @@ class RoutingMeshReconciler:
         """Queue an update of the mesh ports from a manager, without blocking."""
         self._thread.submit(message)
 
+    def set_dead_hosts(self, hosts: frozenset[str]) -> None:
+        """Stop forwarding connections to these hosts, whatever the managers last said."""
+        if hosts != self._dead:
+            self._dead = hosts
+            self._thread.wake()
+
     def prepare(self) -> None:
         """Set up the routing mesh's VXLAN device even though no port is published yet. During a migration from Docker Swarm,
         other hosts may already forward clients to this one.
@@ -142,8 +149,8 @@ class RoutingMeshReconciler:
 
     def _reconcile(self, is_requested: bool) -> None:
         for message in self._thread.drain():
-            self._desired = merge_mesh_update(self._desired, message)
-        if self._desired == NO_MESH:
+            self.desired = merge_mesh_update(self.desired, message)
+        if self.desired == NO_MESH:
             return
         try:
             try:
@@ -160,14 +167,14 @@ class RoutingMeshReconciler:
         """Load the firewall rules that accept VXLAN packets only from the cluster's nodes. They also protect overlay networks,
         so they are loaded even if the routing mesh has no ports.
         """
-        self._members.load(members.build_filter(self._desired.senders))
+        self._members.load(members.build_filter(self.desired.senders))
         self._count_repair("firewall rules for VXLAN senders", self._members.repair())
 
     def _apply(self, *, count_repairs: bool) -> None:
         """Create, update or remove the routing mesh's VXLAN device, routes and nftables rules to match the published ports and
         hosts that managers sent.
         """
-        desired = self._desired
+        desired = without_hosts(self.desired, self._dead)
         hosts = tuple(host for host in desired.hosts if host != desired.here)
         has_device = self._routes.has(rules.DEVICE)
         if not desired.here or not hosts or not (desired.entrances or has_device or self._is_prepared):

@@ -204,6 +204,9 @@ def up(
     metavar="HOST[:PORT]",
     help="Address of another manager, if it has changed since this node last connected (repeatable).",
 )
+@click.option(
+    "--wait-for-leader", is_flag=True, help="Don't restart tasks or change published ports while no leader is reachable."
+)
 @_LOG_LEVEL
 @pass_invocation
 @click.pass_context
@@ -223,6 +226,7 @@ def daemon(
     listen: str,
     advertise: str,
     managers: tuple[str, ...],
+    wait_for_leader: bool,
     log_level: str,
 ) -> None:
     """Run the daemon of a cluster node.
@@ -249,6 +253,7 @@ def daemon(
         managers=managers,
         log_level=log_level,
         waits=True,
+        waits_for_leader=wait_for_leader,
     )
     ctx.exit(run_up(options, DaemonProgressPrinter(invocation.connect, watches=False)))
 
