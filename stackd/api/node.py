@@ -7,7 +7,7 @@ this node and are never forwarded.
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.views import AttachmentView, ProblemView
+from stackd.api.views import AttachmentView, LogLineView, ProblemView
 from stackd.spec.stack import StackSpec
 
 CHANGE_SECONDS = 300.0
@@ -170,6 +170,52 @@ class StopTasksProgress(Message, frozen=True, kw_only=True):
     done: bool = False
 
 
+class LocalTaskView(Message, frozen=True, kw_only=True):
+    """A task as its own node sees it. `waits` is the reason why it doesn't start without a leader."""
+
+    id: str
+    name: str
+    stack: str
+    service: str
+    desired_state: str
+    state: str
+    since: str | None
+    error: str = ""
+    waits: str = ""
+
+
+class LocalTasksRequest(Message, frozen=True, kw_only=True):
+    """Request for the local tasks of some stacks or services, or of all. `history` includes those that were told to stop."""
+
+    names: tuple[str, ...] = ()
+    history: bool = False
+
+
+class LocalTasks(Message, frozen=True, kw_only=True):
+    """The tasks of one node, and its connection to a leader."""
+
+    node: str
+    connected: bool
+    items: tuple[LocalTaskView, ...] = ()
+
+
+class LocalLogsRequest(Message, frozen=True, kw_only=True):
+    """Request for the local logs of a service, stack or task. The fields are those of `LogsRequest`."""
+
+    name: str
+    follow: bool = False
+    tail: int = -1
+    since_ns: int = 0
+    until_ns: int = 0
+    grep: str = ""
+
+
+class LocalLogLines(Message, frozen=True, kw_only=True):
+    items: tuple[LogLineView, ...]
+
+
+LOCAL_TASKS = Unary("Node.Tasks", LocalTasksRequest, LocalTasks, local=True)
+LOCAL_LOGS = Streaming("Node.Logs", LocalLogsRequest, LocalLogLines, local=True)
 LOCAL_NODE = Unary("Node.Info", Empty, LocalNodeView, local=True)
 INIT_CLUSTER = Unary("Node.Init", InitRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 JOIN_CLUSTER = Unary("Node.Join", JoinClusterRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)

@@ -38,6 +38,7 @@ from stackd.daemon.executors import PROCESS
 from stackd.daemon.listeners.no_dashboard import NoDashboard
 from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
+from stackd.daemon.local_api.local_tasks import LocalTaskHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
 from stackd.daemon.roles.manager_code import is_manager
@@ -132,7 +133,10 @@ class Node:
             supervisor.data_dir, login_for, lambda: supervisor.executor.images.collector if supervisor.executor else None
         )
         own = RpcRouter(
-            handlers_of(NodeHandlers(supervisor), HostShutdownHandlers(supervisor), images, dashboard), called=called
+            handlers_of(
+                NodeHandlers(supervisor), HostShutdownHandlers(supervisor), LocalTaskHandlers(supervisor), images, dashboard
+            ),
+            called=called,
         )
         own_methods = (*NODE_METHODS, *IMAGE_METHODS)
 

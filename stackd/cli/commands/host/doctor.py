@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from stackd.api.control.service import NETWORK_NODES, NODES, SERVICES, STATUS, VERSION, ListRequest, NameRequest
-from stackd.api.node import LOCAL_NODE
+from stackd.api.node import LOCAL_NODE, LOCAL_TASKS, LocalTasksRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir, socket_path
 from stackd.api.views import NetworkNodeView, NodeView, ProblemView, ServiceView
@@ -46,6 +46,7 @@ def doctor(
     """
     from stackd.daemon.doctor.checks import check_cluster_networks, run_checks
     from stackd.daemon.doctor.finding import Level
+    from stackd.daemon.doctor.leader_checks import check_leader
     from stackd.daemon.doctor.network_checks import check_probes, check_problems
     from stackd.daemon.doctor.probes import probe_host
 
@@ -57,6 +58,8 @@ def doctor(
     findings += check_cluster_networks(_query_networks(invocation) if version else ())
     nodes, problems = _query_problems(invocation) if version else ((), ())
     findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
+    with suppress(StackdError), invocation.daemon() as daemon:
+        findings += tuple(check_leader(daemon.call(LOCAL_NODE, Empty()), daemon.call(LOCAL_TASKS, LocalTasksRequest())))
     click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _format_findings(findings))
     if any(one.level is Level.PROBLEM for one in findings):
         ctx.exit(EXIT_PROBLEMS)

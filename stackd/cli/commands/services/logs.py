@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import lru_cache
-from itertools import groupby
+from itertools import groupby, islice
 
 import click
 import msgspec
 
 from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
+from stackd.api.node import LOCAL_LOGS, LocalLogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MILLISECOND, Duration
+from stackd.cli.commands.host.local_view import local_option, or_local_view
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.output import raw_stream
@@ -42,6 +44,7 @@ from stackd.util.line_pattern import LinePattern
 @click.option("--grep", default="", metavar="REGEX", help="Only show lines that match a regular expression (RE2 syntax).")
 @click.option("-i", "--ignore-case", is_flag=True, help="Make --grep ignore case.")
 @click.option("-t", "--timestamps", is_flag=True, help="Show timestamps.")
+@local_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -55,6 +58,7 @@ def logs(
     grep: str,
     ignore_case: bool,
     timestamps: bool,
+    local: bool,
 ) -> None:
     """Show the logs of a service, stack or task.
 
@@ -75,10 +79,25 @@ def logs(
     if 0 < request.until_ns < request.since_ns:
         raise click.UsageError("--until is earlier than --since")
     printer = _JsonFormatter() if invocation.as_json else _TextFormatter(timestamps=timestamps)
-    with invocation.daemon() as daemon:
-        for block in _follow_batches(daemon, request) if follow else _stream_batches(daemon, request):
+
+    def show(blocks: Iterable[Sequence[LogLineView]]) -> None:
+        for block in blocks:
             for is_error, lines in groupby(block, printer.is_error):
                 click.echo("\n".join(map(printer.text, lines)), file=None if invocation.as_json else raw_stream(err=is_error))
+
+    def show_local() -> None:
+        own = msgspec.convert(request, LocalLogsRequest, from_attributes=True)
+        with invocation.local_daemon() as daemon:
+            show(one.items for one in daemon.stream(LOCAL_LOGS, msgspec.structs.replace(own, follow=follow and local)))
+
+    if local:
+        show_local()
+        return
+    with invocation.daemon() as daemon:
+        blocks = _follow_batches(daemon, request) if follow else _stream_batches(daemon, request)
+        with or_local_view(invocation, show_local):  # only at the start, so that no line is printed twice
+            show(islice(blocks, 1))
+        show(blocks)
 
 
 def _checked_pattern(pattern: str, *, ignore_case: bool) -> str:

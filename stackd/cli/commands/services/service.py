@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
 from stackd.api.control.service import (
@@ -21,6 +23,7 @@ from stackd.api.control.service import (
 from stackd.api.views import ServiceView
 from stackd.base.numbers import whole_number
 from stackd.base.time import Duration
+from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_tasks
 from stackd.cli.commands.services.create_update import create, update
 from stackd.cli.commands.services.logs import logs
 from stackd.cli.core.groups import Group
@@ -76,16 +79,21 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.command("ps", epilog=example("stackd ps", "stackd ps --all shop_web"))
 @click.argument("names", nargs=-1)
 @click.option("-a", "--all", "history", is_flag=True, help="Also show finished tasks.")
+@local_option
 @click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
-def list_running_tasks(invocation: Invocation, names: tuple[str, ...], history: bool, no_trunc: bool) -> None:
+def list_running_tasks(invocation: Invocation, names: tuple[str, ...], history: bool, local: bool, no_trunc: bool) -> None:
     """List running tasks in the cluster.
 
     With NAMES, only lists the tasks of those services. `stackd service ps` also shows previous tasks.
     """
-    with invocation.daemon() as daemon:
+    show_local = partial(print_local_tasks, invocation, names, history=history)
+    if local:
+        show_local()
+        return
+    with or_local_view(invocation, show_local), invocation.daemon() as daemon:
         tasks = [
             task for name in names or ("",) for task in daemon.call(TASKS, ListRequest(service=name, history=history)).items
         ]

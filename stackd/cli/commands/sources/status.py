@@ -5,6 +5,7 @@ sync.
 from __future__ import annotations
 
 import re
+from functools import partial
 
 import click
 import msgspec
@@ -14,6 +15,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView, NameView, NewerImageView, SourceView, StatusView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration, Instant
+from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_status
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
 from stackd.cli.render.formats import document, table, truncate_middle
@@ -29,12 +31,17 @@ _MESSAGE = 80
 
 
 @click.command(epilog=example("stackd status", "stackd status -o json"))
+@local_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def status(invocation: Invocation) -> None:
+def status(invocation: Invocation, local: bool) -> None:
     """Show the sync status and health of sources and stacks."""
-    with invocation.daemon() as daemon:
+    show_local = partial(print_local_status, invocation)
+    if local:
+        show_local()
+        return
+    with or_local_view(invocation, show_local), invocation.daemon() as daemon:
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
 
