@@ -18,7 +18,7 @@ from stackd.gitops.discovery import (
     filter_load_problems,
     is_override,
 )
-from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.load_options import override_texts, with_source_rules
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
 from stackd.gitops.snapshot import Packer
 from stackd.spec.load import LoadedStack, load_stack
@@ -111,8 +111,7 @@ def read_inputs(candidate: Candidate, selection: StackSelection, environment: Ma
     `.stackd.yaml` selects.
     """
     text = candidate.files.text(candidate.file)
-    syntax = env_file_format(candidate.settings, candidate.in_source, text)
-    context = replace(_load_context(candidate, selection, environment), env_file_format=syntax)
+    context = with_source_rules(_load_context(candidate, selection, environment), candidate.settings, candidate.in_source, text)
     own = _own_overrides(candidate, only_overlay=bool(candidate.overrides))
     return StackInputs(text, context, (*own, *_overrides(candidate, selection)))
 
@@ -163,6 +162,8 @@ def _overrides(candidate: Candidate, selection: StackSelection) -> tuple[FileTex
         from stackd.spec.yaml_writer import yaml_text
 
         texts.append(FileText(yaml_text({"name": selection.project_name}).encode(), "--project-name"))
+    if selection.dialect:
+        texts.append(FileText(f"x-stackd: {{dialect: {selection.dialect}}}".encode(), "--dialect"))
     return tuple(texts)
 
 

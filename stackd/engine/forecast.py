@@ -26,6 +26,7 @@ from stackd.engine.schedule.data_gate import (
     VOLUME_UNCHECKED,
 )
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.data_history import (
@@ -43,6 +44,7 @@ from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
 from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
+from stackd.spec.stack import DependencyCondition, RestartCondition
 
 EVENTS_MAX = 50_000
 """Maximum number of engine runs in the simulated deployment behind `stackd plan`, so that planning ends for any stack file."""
@@ -196,7 +198,7 @@ class ForecastRun:
 
     def _outcome(self, task: Task, operation: Step) -> tuple[TaskState, Duration] | None:
         """Return the state that a node reports after an operation on a task and how long that takes, if it ends."""
-        if operation not in _STATE_AFTER or (operation is Step.WAIT and not task.iteration):
+        if operation not in _STATE_AFTER or (operation is Step.WAIT and not _is_meant_to_exit(self._store.view, task)):
             return None
         duration, service = self._timings.duration_of(operation), self._store.view.services.get(task.service_id)
         if operation is Step.WAIT and service is not None and service.settings.job_timeout_ns:
@@ -308,6 +310,18 @@ class ForecastRun:
         if expected is None or expected.state is not state:
             report = self._expected[task.id] = msgspec.structs.replace(status, state=state, message="forecast")
             self._push(after(now, duration), report)
+
+
+def _is_meant_to_exit(view: View, task: Task) -> bool:
+    """Return True for the task of a job, or of a service whose completion another one awaits."""
+    service = view.services.get(task.service_id)
+    if task.iteration or service is None or restart_policy_of(view, task).condition is RestartCondition.ANY:
+        return bool(task.iteration)
+    return any(
+        one.condition is DependencyCondition.COMPLETED and view.full_service_name(user.stack, one.service) == service.name
+        for user in view.dependents_of(service)
+        for one in user.submitted.settings.depends_on
+    )
 
 
 def _services_with_deadlines(view: View) -> Iterator[ServiceId]:

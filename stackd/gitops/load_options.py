@@ -6,19 +6,21 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable
+from dataclasses import replace
 
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.environments import exclusion_reason
 from stackd.gitops.not_stacks import declared_name
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
-from stackd.spec.load_context import FileText
+from stackd.spec.load_context import FileText, LoadContext
 
 
-def env_file_format(settings: SourceSettings, file: StackFile, text: bytes) -> str:
-    """Return the syntax of env files that `settings` choose for the stack in `file`, whose content is `text`."""
-    depends_on_name = not file.is_renamed and any(rules.env_file_format for rules in settings.stacks.values())
+def with_source_rules(context: LoadContext, settings: SourceSettings, file: StackFile, text: bytes) -> LoadContext:
+    """Add the dialect and the syntax of env files that the settings choose for the stack file with the content `text`."""
+    depends_on_name = not file.is_renamed and any(rules.env_file_format or rules.dialect for rules in settings.stacks.values())
     name = (declared_name(text) if depends_on_name else "") or file.name
-    return settings.rules_for(name + settings.environment.suffix, file.path).env_file_format
+    rules = settings.rules_for(name + settings.environment.suffix, file.path)
+    return replace(context, env_file_format=rules.env_file_format, dialect=rules.dialect)
 
 
 def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str | None, text: bytes) -> tuple[str, str]:

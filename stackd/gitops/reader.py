@@ -22,7 +22,7 @@ from stackd.gitops.discovery import (
 )
 from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout import Candidates, find_candidates
-from stackd.gitops.load_options import env_file_format, excluded_stack, override_texts
+from stackd.gitops.load_options import excluded_stack, override_texts, with_source_rules
 from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
@@ -178,7 +178,6 @@ class StackReader:
         text, pack = b"", recorder.pack if files.packer is not None else None
         try:
             text = recorder.text(posixpath.basename(file.path))
-            syntax = env_file_format(self._settings.value, file, text)
             context = LoadContext(
                 file.path,
                 file.name,
@@ -186,9 +185,9 @@ class StackReader:
                 environment,
                 pack=pack,
                 kind_of=recorder.kind_of,
-                env_file_format=syntax,
                 named_environment=self._named_environment,
             )
+            context = with_source_rules(context, self._settings.value, file, text)
             stack = load_stack(text, context, override_texts(file, recorder.text))
         except SpecErrors as exc:
             problems = tuple(

@@ -46,6 +46,7 @@ class DeployRules:
     notify: tuple[str, ...] | None = None
     prunes: bool | None = None
     env_file_format: str | None = None
+    dialect: str | None = None
     only: tuple[str, ...] | None = None
 
 
@@ -58,6 +59,7 @@ class StackRules:
     notify: tuple[str, ...] = ()
     prunes: bool = True
     env_file_format: str = DOCKER_FORMAT
+    dialect: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +146,7 @@ class SourceSettings:
         return StackRules(
             *(
                 next((value for rules in configured if (value := getattr(rules, name)) is not None), getattr(default, name))
-                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format")
+                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format", "dialect")
             )
         )
 
@@ -243,6 +245,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         notify=None if notify is None else tuple(notify),
         prunes=configured["prune"] != MANUAL if "prune" in configured else None,
         env_file_format=configured.get("env_file"),
+        dialect=configured.get("dialect"),
         only=tuple(configured["only"]) if "only" in configured else None,
     )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
 from stackd.gitops.discovery import StackFile
-from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.load_options import override_texts, with_source_rules
 from stackd.gitops.settings import SourceSettings
 from stackd.gitops.shared_objects import conflicts_between, share_networks
 from stackd.gitops.snapshot import SourceTree, TreeFiles
@@ -109,11 +109,9 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
     looked_up = _NoVariables()
     try:
         text = files.text(posixpath.basename(file.path))
-        syntax, packer = env_file_format(settings, file, text), files.packer
-        context = LoadContext(
-            file.path, file.name, files, looked_up, pack=packer.pack, kind_of=packer.kind_of, env_file_format=syntax
-        )
-        loaded = load_document(text, context, override_texts(file, files.text))
+        packer = files.packer
+        context = LoadContext(file.path, file.name, files, looked_up, pack=packer.pack, kind_of=packer.kind_of)
+        loaded = load_document(text, with_source_rules(context, settings, file, text), override_texts(file, files.text))
     except StackdError as error:
         own = (
             error.problems

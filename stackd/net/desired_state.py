@@ -34,6 +34,8 @@ class NetworkMember(Record):
     balanced: bool = True
     hostname: str = ""
     host: str = ""
+    is_standby: bool = False
+    """The task gets connections before it is healthy, as under Compose, while its service has no other."""
 
 
 class NetworkService(Record):

@@ -21,7 +21,7 @@ from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
-from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
@@ -149,7 +149,7 @@ class _Assembler:
 
     @property
     def _as_compose(self) -> bool:
-        return self.env_file_format == COMPOSE_FORMAT
+        return self.env_file_format == COMPOSE_FORMAT or self._load_context.dialect == COMPOSE_DIALECT
 
     def _project_name(self, roots: Sequence[Node], place: _FileContext) -> str:
         """Return the stack's name, which is needed before the other values in its files can be interpolated."""
@@ -181,6 +181,7 @@ class _Assembler:
         self.interpolated.update(environment.used.items())
         if self._as_compose:
             compose_dialect.drop_repeated_items(root)
+            compose_dialect.split_mount_options(root)
             compose_dialect.mark_cleared_entrypoints(root)
 
     def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
@@ -189,7 +190,7 @@ class _Assembler:
         """
         self._interpolate(root, place)
         self.sources.add_root(root)
-        file = _File(read_stack(root, self._problems), root, display_path, place)
+        file = _File(read_stack(root, self._problems, as_compose=self._as_compose), root, display_path, place)
         written = file.written
         if written.extension.env_file and not place.include_chain:
             self.env_file_format = written.extension.env_file

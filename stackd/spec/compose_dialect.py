@@ -1,7 +1,7 @@
 """Reads a stack file as Docker Compose does where that differs from `docker stack deploy`. Does no I/O.
 
-This applies only to stacks with `env_file: compose`, so the meaning of other files doesn't change. `dotenv` has the syntax of
-their env files, and `interpolate` the rule for a lone dollar sign.
+This applies only to stacks with `dialect: compose` or `env_file: compose`, so the meaning of other files doesn't change.
+`dotenv` has the syntax of their env files, and `interpolate` the rule for a lone dollar sign.
 """
 
 from __future__ import annotations
@@ -83,6 +83,14 @@ def drop_repeated_items(root: Node) -> None:
             if isinstance(node := _child(service, key), Sequence):
                 last = {_identity(item, key): item for item in node.items}
                 node.items = [item for item in node.items if last[_identity(item, key)] is item]
+
+
+def split_mount_options(root: Node) -> None:
+    """Write the mount options `roz` and `rwz`, which Compose accepts, with the comma that they lack."""
+    for service in _children(_child(root, "services")):
+        for node in _children(_child(service, "volumes")):
+            if isinstance(node, Scalar) and isinstance(node.value, str) and node.value.count(":") > 1:
+                node.value = re.sub(r":(r[ow])([zZ])$", r":\1,\2", node.value)
 
 
 def mark_cleared_entrypoints(root: Node) -> None:

@@ -67,6 +67,7 @@ class MountDocument(msgspec.Struct, frozen=True, kw_only=True):
     bind: BindDocument | None = None
     volume: VolumeOptionsDocument | None = None
     tmpfs: TmpfsDocument | None = None
+    relabel: str = ""
 
 
 class ReferenceDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,6 +88,8 @@ class AttachmentDocument(msgspec.Struct, frozen=True, kw_only=True):
     ipv4_address: str = ""
     ipv6_address: str = ""
     mac_address: str = ""
+    inherited: tuple[str, ...] = ()
+    """The `aliases` that only a base service has. Earlier releases dropped them, so they need Compose's life cycle."""
 
 
 class HealthcheckDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -246,6 +249,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     confirm: tuple[str, ...] = ()
     env_file: str = ""
     canary: CanaryDocument | None = None
+    dialect: str = ""
 
     @property
     def trigger(self) -> RunSettings | None:

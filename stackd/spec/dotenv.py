@@ -55,7 +55,9 @@ def with_variable_files(
     paths += [f"{VARIABLES_FILE}.{name}"] if name else []
     own = [text for text in _texts(around, paths, problems) if not (skip_encrypted and is_encrypted(text.text))]
     for text in (*own, *(around.variable_files or ())):
-        found |= parse(text, layered(outer, found), problems, as_compose=around.env_file_format == COMPOSE_FORMAT)
+        found |= parse(
+            text, layered(outer, found), problems, as_compose=COMPOSE_FORMAT in (around.env_file_format, around.dialect)
+        )
     return layered(outer, found), frozenset(paths)
 
 

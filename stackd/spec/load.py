@@ -31,12 +31,13 @@ from ruamel.yaml.events import (
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
 from stackd.spec.assemble import assemble
+from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
 from stackd.spec.document import BuildDocument, StackDocument
 from stackd.spec.dotenv import VARIABLES_FILE, with_variable_files
 from stackd.spec.encrypted import reject_encrypted
-from stackd.spec.load_context import DOCKER_FORMAT, FileText, LoadContext
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
@@ -92,6 +93,7 @@ class LoadedStack:
     builds: Mapping[str, BuildDocument] = field(default_factory=dict)
     env_file_format: str = DOCKER_FORMAT
     variables: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
+    dialect: str = ""
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -124,6 +126,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         builds,
         loaded.around.env_file_format,
         loaded.variables,
+        loaded.around.dialect,
     )
 
 
@@ -142,11 +145,17 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
     problems = Problems()
+    for one in (one for one in (FileText(text, around.file), *overrides) if b"dialect" in one.text.replace(b"\0", b"")):
+        chosen = written_text(parse(one.text, one.file, Problems()), "x-stackd", "dialect")  # before .env, whose syntax it sets
+        around = replace(around, dialect=chosen or around.dialect)
     layers = (text, *(one.text for one in overrides if around.named_environment.name))
     environment, looked_for = with_variable_files(around, problems, skip_encrypted=any(b"env_file" in one for one in layers))
     around = replace(around, environment=environment, variable_files=())
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
-    around = replace(around, env_file_format=assembled.env_file_format)
+    around = replace(around, env_file_format=COMPOSE_FORMAT if around.dialect == COMPOSE_DIALECT else assembled.env_file_format)
+    if assembled.document.extension.dialect not in ("", around.dialect):
+        place = assembled.sources.position("x-stackd.dialect")
+        problems.error("spec.dialect", "x-stackd.dialect cannot come from a variable", place, "write compose or swarm")
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
     document = with_profiles(assembled.document, active)
     _warn_of_base_values(document, around, assembled.sources, problems)

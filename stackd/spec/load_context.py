@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from stackd.spec.files import Files, Packed, PathKind
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
+DIALECTS = SWARM_DIALECT, COMPOSE_DIALECT = "swarm", "compose"
+
 DOCKER_FORMAT, COMPOSE_FORMAT = "docker", "compose"
 """The two syntaxes of `env_file`: literal values as in `docker stack deploy`, or with quotes, comments and variables."""
 
@@ -79,6 +81,8 @@ class LoadContext:
     env_file_format: str = DOCKER_FORMAT
     builds: bool = False
     named_environment: NamedEnvironment = NO_ENVIRONMENT
+    dialect: str = ""
+    """One of DIALECTS, unless the stack file sets another, or "" if nothing has chosen one."""
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""

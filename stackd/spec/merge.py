@@ -114,6 +114,16 @@ def _entry(lower: Any, above: Any) -> Any:
     return lower if isinstance(lower, AttachmentDocument) and above is None else above
 
 
+def _with_all_aliases(lower: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
+    """Merge network attachments as Compose does, which keeps the aliases of both."""
+    merged: dict[str, Any] = _values(lower, above)
+    for key in lower.keys() & above.keys():
+        if lower[key] is not None and above[key] is not None:
+            more = tuple(one for one in lower[key].aliases if one not in above[key].aliases)
+            merged[key] = replace(merged[key], aliases=(*more, *above[key].aliases), inherited=(*more, *above[key].inherited))
+    return merged
+
+
 def _replaced(lower: Any, above: T) -> T:
     return above
 
@@ -165,4 +175,4 @@ _SPECIAL: Mapping[str, Callable[[Any, Any], Any]] = {
     "secrets": _by(_source),
 }
 
-_COMPOSE_SPECIAL = {**_SPECIAL, "ports": _by(lambda port: (_port(port), port.host_ip))}
+_COMPOSE_SPECIAL = {**_SPECIAL, "ports": _by(lambda port: (_port(port), port.host_ip)), "networks": _with_all_aliases}

@@ -19,8 +19,8 @@ _FORM = "use SOURCE:TARGET[:ro], such as data:/var/lib/data or ./html:/srv/html:
 PROPAGATION = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 
 # Options that have no effect on the systems that stackd supports. Using one causes a warning.
-_WITHOUT_EFFECT = frozenset({"z", "Z", "cached", "delegated", "consistent"})
-_OPTIONS = frozenset({"ro", "rw", "nocopy", *PROPAGATION}) | _WITHOUT_EFFECT
+_WITHOUT_EFFECT = frozenset({"cached", "delegated", "consistent"})
+_OPTIONS = frozenset({"ro", "rw", "nocopy", "z", "Z", *PROPAGATION}) | _WITHOUT_EFFECT
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +47,7 @@ def short_mount(text: str) -> ShortMount:
         source=parts[0],
         target=parts[1],
         read_only=access == "ro",
+        relabel=next((option for option in chosen if option in ("z", "Z")), ""),
         bind=BindDocument(propagation=propagation) if propagation else None,
         volume=VolumeOptionsDocument(nocopy=True) if "nocopy" in chosen else None,
     )

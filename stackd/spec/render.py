@@ -191,7 +191,7 @@ def _record(record: Any) -> dict[str, Any]:
     for field in fields(record):
         value = getattr(record, field.name)
         if (
-            field.name == "other_keys"
+            field.name in ("other_keys", "inherited", "relabel")
             or value is None
             or value == field.default
             or (field.default not in (None, True) and _is_empty(value))

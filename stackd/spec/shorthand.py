@@ -283,11 +283,13 @@ def stack_name(text: str) -> str:
     )
 
 
-def service_name(text: str) -> str:
+def service_name(text: str, *, has_dots: bool = False) -> str:
     """Return `text` if it is a valid service name. Swarm's rule applies, which makes every name usable in DNS."""
-    if _SERVICE_NAME.fullmatch(text):
+    is_dns_name = all(map(_SERVICE_NAME.fullmatch, text.split(".")))
+    if is_dns_name and (has_dots or "." not in text):
         return text
     hint = "use letters, digits, - and _, starting and ending with a letter or digit"
+    hint += "; dots need `x-stackd: {dialect: compose}`" if is_dns_name else ""
     raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid service name', hint=hint)
 
 

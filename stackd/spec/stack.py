@@ -95,6 +95,8 @@ class Mount(Record):
     content: Annotated[str, since(4)] = ""
     tmpfs_options: Annotated[tuple[str, ...], since(6)] = ()
     seeded_from: Annotated[str, since(6)] = ""
+    relabel: Annotated[str, since(7)] = ""
+    """The SELinux option of a bind mount: z or Z."""
 
 
 SECRETS_FOLDER = "/run/secrets"
@@ -172,6 +174,8 @@ class RestartPolicy(Record):
     delay_ns: Duration = Duration(5 * SECOND)
     max_attempts: int = 0
     window_ns: Duration = Duration(0)
+    fails_over: Annotated[bool, since(7)] = False
+    """Replace a task of a lost or drained node, whatever the condition."""
 
 
 class Ulimit(Record):
@@ -332,6 +336,14 @@ EXECUTORS = (DOCKER, PROCESS, CONTAINER, AUTO)
 DEFAULT_DRAIN_TIME = Duration(SECOND)
 
 
+class Lifecycle(enum.StrEnum):
+    """The rules that a task follows (`spec.lifecycle`). RECOVERING is COMPOSE, but failed and unhealthy tasks are replaced."""
+
+    SWARM = ""
+    RECOVERING = "recovering"
+    COMPOSE = "compose"
+
+
 class TaskSpec(Record):
     """All settings of a service whose change replaces its tasks.
 
@@ -356,6 +368,7 @@ class TaskSpec(Record):
     """The target of a mount of `/var/run/docker.sock` (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
     network_of: Annotated[str, since(6)] = ""
     """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
+    lifecycle: Annotated[Lifecycle, since(7)] = Lifecycle.SWARM
 
 
 class UpdateOrder(enum.StrEnum):
@@ -533,6 +546,8 @@ class ServiceSettings(Record):
     run: Annotated[RunSettings | None, since(6)] = None
     job_timeout_ns: Annotated[Duration, since(7)] = Duration(0)
     drain_stop_first: Annotated[bool, since(DRAIN_ORDER_LEVEL)] = False
+    stays_together: Annotated[bool, since(7)] = False
+    """Set in a Compose stack without `deploy` settings, which was written for one host."""
 
 
 class KeyEffect(enum.StrEnum):
@@ -566,6 +581,23 @@ class ComposeKey(Record):
     confirmed: bool = False
 
 
+class LifecycleRules(Record):
+    """The facts of a service's file that matter only in Compose's life cycle.
+
+    - `has_restart_policy`: the file chooses one.
+    - `created`: the targets of the bind mounts in short syntax, whose sources Compose creates.
+    - `relabels`: the SELinux option of bind mounts, by target.
+    - `aliases`: further DNS names, each after its network.
+    """
+
+    kind: Lifecycle
+    has_restart_policy: bool = False
+    created: tuple[str, ...] = ()
+    relabels: Pairs = ()
+    aliases: Pairs = ()
+    stays_together: bool = False
+
+
 class ServiceSpec(Record):
     """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`).
 
@@ -576,6 +608,8 @@ class ServiceSpec(Record):
     task: TaskSpec
     settings: ServiceSettings = ServiceSettings()
     compose_keys: Annotated[tuple[ComposeKey, ...], since(6)] = ()
+    implied_lifecycle: Annotated[LifecycleRules | None, since(7)] = None
+    """With `env_file: compose` and no dialect, the rules that the cluster applies unless the service was deployed without."""
 
 
 class Pool(Record):

@@ -140,7 +140,9 @@ class Controller(Protocol):
         ...
 
     async def startup(self) -> Startup | None:
-        """Describe the task while `start` waits for its health check, and otherwise return None. Raises TaskFault."""
+        """Describe the task while `start` waits for its health check or while it is unhealthy, and otherwise return None.
+        Raises TaskFault.
+        """
         ...
 
     def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:

@@ -63,6 +63,10 @@ class TaskObserver:
         """Report the task's process, failing health check and log during a block."""
         return self._polling(self._look_at_startup, STARTUP_POLL_SECONDS)
 
+    def watching_health(self) -> AbstractContextManager[None]:
+        """Report when a running task that isn't killed for it becomes unhealthy, and when it recovers."""
+        return self._polling(self._look_at_health, STARTUP_POLL_SECONDS, POLL_GROWTH)
+
     def watching_job(self) -> AbstractContextManager[None]:
         """Report the end of the task's log during a block."""
         return self._polling(self._look_at_log, JOB_POLL_SECONDS, POLL_GROWTH)
@@ -112,6 +116,12 @@ class TaskObserver:
         if self._may_report(is_new=is_new):
             lines = await self.last_lines()
             self._report(replace(self._task.status, pid=found.pid, failed_check=found.failed_check, last_lines=lines))
+
+    async def _look_at_health(self) -> None:
+        found = await self._controller.startup()
+        check = found.failed_check if found is not None else ""
+        if bool(check) != bool(self._task.status.failed_check) and self._may_report(is_new=True):
+            self._report(replace(self._task.status, failed_check=check))
 
     async def _look_at_log(self) -> None:
         if self._may_report(is_new=False):

@@ -20,6 +20,7 @@ from typing import assert_never
 import msgspec
 
 from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.lifecycle import kills_unhealthy
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
@@ -400,7 +401,7 @@ class TaskRunner:
             watching = None if self.spec.container.attached else self._observer.watching_job()
         else:
             watching = self._observer.watching_sockets() if self.spec.ports or self.assignment.attachments else None
-        with watching or nullcontext():
+        with watching or nullcontext(), nullcontext() if kills_unhealthy(self._context) else self._observer.watching_health():
             ended = await self.controller.wait(self._count_oom_kills)
         await self._finish(ended)
 

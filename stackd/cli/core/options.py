@@ -193,6 +193,7 @@ class StackSelection:
     profiles: tuple[str, ...] = ()
     environment: str = ""
     suffix: str = ""
+    dialect: str | None = None
 
 
 def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -249,6 +250,9 @@ _FILE_OPTIONS = (
     ),
     click.option(
         "--suffix", default="", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."
+    ),
+    click.option(
+        "--dialect", type=click.Choice(("swarm", "compose")), help="Rules to follow (default: as in the files, else swarm)."
     ),
 )
 

@@ -53,7 +53,7 @@ def _symptom(task: Task, status: TaskStatus) -> Symptom | None:
     match status.state:
         case TaskState.FAILED | TaskState.REJECTED:
             return Symptom.FAILED
-        case TaskState.STARTING if status.failed_check:
+        case TaskState.STARTING | TaskState.RUNNING if status.failed_check:
             return Symptom.FAILING_CHECK
         case TaskState.STARTING if status.pid:
             return Symptom.NOT_CHECKED

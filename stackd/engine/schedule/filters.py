@@ -178,7 +178,7 @@ FILTERS = (
     Filter(
         "schedule.outdated",
         "stackd is too old for the service's settings on {}",
-        _has_feature(LEVEL_6_SPECS),
+        lambda requirements, info: requirements.newer_settings in info.status.description.features,
         of="newer_settings",
     ),
     # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.

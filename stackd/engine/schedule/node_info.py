@@ -15,7 +15,8 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import required_level
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.ledger import Listener, listeners
-from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Node, Service
+from stackd.engine.state.model import Node, Service
+from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
@@ -59,7 +60,8 @@ class TaskRequirements:
     cluster_volumes: bool = False
     avoids: frozenset[NodeId] = frozenset()
     side_files: bool = False
-    newer_settings: bool = False
+    newer_settings: str = ""
+    """The feature of nodes that know all fields of the spec, or "" if all do."""
     assigned_executor: str = ""
 
     @classmethod
@@ -91,7 +93,7 @@ class TaskRequirements:
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
             side_files=any(contents_of(spec)),
-            newer_settings=required_level(spec).level >= COMPOSE_KEYS_LEVEL,
+            newer_settings=SPEC_FEATURES.get(required_level(spec).level, ""),
             assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
         )
 

@@ -82,7 +82,7 @@ def _unmet_condition(view: View, service: Service, dependency: Dependency) -> st
             done, word = _completed(view, other), "has completed"
         case DependencyCondition.STARTED:
             wanted = min(wanted, 1)
-            done, word = view.ledger.running.count(other.id), "runs"
+            done, word = view.ledger.running.count(other.id) or int(_has_run(view, other)), "runs"
         case DependencyCondition.HEALTHY if (running := view.ledger.running.count(other.id)) < wanted:
             done, word = running, "runs"
         case DependencyCondition.HEALTHY:
@@ -102,6 +102,18 @@ def desired_task_count(view: View, service: Service) -> int:
         case ServiceMode.GLOBAL:
             spec = spec_of(view, service.spec)
             return sum(accepts_tasks(view, service, spec, (0, node.id)) for node in view.nodes.values())
+
+
+def _has_run(view: View, service: Service) -> bool:
+    """Return True if a service without a running task satisfies `service_started`: it has finished its work, or has Compose's
+    life cycle and its program was started.
+    """
+    for task in view.each_task_of_service(service.id):
+        status, row = view.status_of(task.id), view.specs.get(task.spec)
+        was_started = (status.state is TaskState.STARTING and status.pid) or status.state is TaskState.FAILED
+        if task.spec == service.spec and (status.state is TaskState.COMPLETE or (was_started and row and row.spec.lifecycle)):
+            return True
+    return False
 
 
 def _completed(view: View, service: Service) -> int:

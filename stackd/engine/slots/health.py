@@ -283,6 +283,9 @@ def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slo
         return _finished_condition(view, service, wanted, slot.latest)
     clean = [task for task in live if wanted.is_up_to_date(task)]
     running = [task for task in clean if view.status_of(task.id).state is TaskState.RUNNING]
+    if running and view.status_of(running[0].id).failed_check:
+        name, why = task_name(service, running[0]), "its health check fails, and `dialect: compose` leaves it running"
+        return _LazyCondition(DEGRADED, lambda: f"{name} is unhealthy", ConditionKind.FAILING, running[0], lambda: why)
     if running and len(live) == 1:
         return _unstable_condition(view, service, slot, running[0])
     if running:

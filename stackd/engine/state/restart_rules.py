@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.base.time import Instant
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.spec.mounts import is_node_local
 from stackd.spec.stack import (
     Mount,
@@ -22,7 +22,7 @@ from stackd.spec.stack import (
 def allows_restart(policy: RestartPolicy, ended: TaskStatus, restarts: tuple[Instant, ...]) -> bool:
     """Return True if the policy allows another attempt after those at the times `restarts`."""
     if policy.condition is RestartCondition.NONE:
-        return False
+        return policy.fails_over and ended.state not in SELF_TERMINATED
     if policy.condition is RestartCondition.ON_FAILURE and ended.state is TaskState.COMPLETE:
         return False
     return policy.max_attempts == 0 or len(counted_restarts(policy, restarts, ended.at)) < policy.max_attempts

@@ -34,7 +34,7 @@ def _subject(view: View, name: str) -> tuple[Service, Task | None]:
     """
     if (service := view.service_named(name) or view.services.get(name)) is not None:
         return service, None
-    if (service := view.service_named(name.partition(".")[0])) is not None:
+    if (service := view.service_named(name.rpartition(".")[0]) or view.service_named(name.partition(".")[0])) is not None:
         found = [task for task in view.tasks_of_service(service.id) if task_name(view, service.name, task) == name]
         if found:
             return service, max(found, key=lambda task: task.version)

@@ -20,12 +20,14 @@ from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.values import IgnoredKey, StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
+from stackd.spec.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
 from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
 _AFTER_UPGRADE = ("domainname", "expose", "mac_address")
@@ -80,12 +82,15 @@ class _Decider:
         if manifest.settings.drain_stop_first and self._level < DRAIN_ORDER_LEVEL:  # it is the default at that level
             manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
-        if not service.compose_keys and not has_seeds:
+        if not (service.compose_keys or has_seeds or service.implied_lifecycle):
             return manifest, []
         name = self._view.full_service_name(stack, service.name)
         present = self._view.service_named(name)
         keys = [key for key in service.compose_keys if self.can_record or key.name not in _AFTER_UPGRADE]
         task = self.specs[manifest.spec].spec
+        if service.implied_lifecycle is not None and self._follows_compose(present):
+            task, settings = with_lifecycle(task, manifest.settings, service.implied_lifecycle)
+            manifest = replace(manifest, settings=settings)
         ignored = self._still_ignored(present, task, manifest.settings, keys) if present is not None else []
         active = [key for key in keys if key not in ignored]
         self.violations += [_violation(stack, service.name, key) for key in active if key.effect is KeyEffect.UNSUPPORTED]
@@ -95,6 +100,15 @@ class _Decider:
         digest = stored.digest if stored is not None and stored.spec == task else spec_digest(task)  # comparing is faster
         self.specs.setdefault(digest, SpecRow(digest=digest, spec=task))
         return replace(manifest, spec=digest, settings=settings), [*(_record(name, key) for key in ignored), *seeds]
+
+    def _follows_compose(self, present: Service | None) -> bool:
+        """Return True if a service gets Compose's life cycle without asking: it has that already, or is new in a cluster whose
+        nodes all know it.
+        """
+        if present is not None and (row := self._view.specs.get(present.submitted.spec)) is not None:
+            return bool(row.spec.lifecycle)
+        described = (status.description.features for status in self._view.node_statuses.values())
+        return self._level >= LIFECYCLE_LEVEL and all(LEVEL_7_SPECS in features for features in described if features)
 
     def _still_ignored(
         self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]

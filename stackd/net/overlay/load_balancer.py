@@ -27,6 +27,7 @@ def service_backends(service: NetworkService) -> VipBackends:
     """Return the backend addresses of a service's virtual IPs on one network."""
     vips: dict[str, tuple[str, ...]] = {}
     serving = [member for member in service.members if member.balanced]
+    serving = serving or [member for member in service.members if member.is_standby]
     if service.v4:
         vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
     if service.v6:

@@ -84,7 +84,7 @@ class _Checker:
             and self._service.deploy.restart_policy is None
             and not self._service.extension.trigger
         ):
-            path, hint = f"{self._path}.restart", "use deploy.restart_policy.condition: none"
+            path, hint = f"{self._path}.restart", "use deploy.restart_policy.condition: none, or x-stackd.dialect: compose"
             self._problems.warning(
                 "spec.value.ignored", f'{path}: "no" has no effect in a stack; tasks are still restarted', path, hint
             )

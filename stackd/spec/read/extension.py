@@ -11,7 +11,7 @@ from stackd.base.time import Duration
 from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
 from stackd.spec.document import CanaryDocument, Extension, Located
-from stackd.spec.load_context import COMPOSE_FORMAT, DOCKER_FORMAT
+from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
@@ -28,7 +28,7 @@ def read_stack_extension(value: Value) -> Extension:
     """Read the top-level `x-stackd` section, which sets defaults for all services."""
     fields = value.fields(keys.STACK_EXTENSION)
     env_file = fields.read("env_file", lambda field: field.choice((DOCKER_FORMAT, COMPOSE_FORMAT)), "")
-    return replace(_common(fields), env_file=env_file)
+    return replace(_common(fields), env_file=env_file, dialect=fields.read("dialect", lambda field: field.choice(DIALECTS), ""))
 
 
 def read_service_extension(value: Value) -> Extension:

@@ -110,7 +110,7 @@ _WITHIN_DEPLOY = (
 MOUNT = _keys("type source target read_only consistency bind volume tmpfs", "cluster image")
 
 MOUNT_BIND = _keys(
-    "propagation create_host_path", "recursive", ignored={"selinux": "set the SELinux label of the directory on the nodes"}
+    "propagation create_host_path", "recursive", ignored={"selinux": "use the short syntax with :z, and `dialect: compose`"}
 )
 
 MOUNT_VOLUME = _keys("nocopy subpath", "labels")
@@ -140,7 +140,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence pin_image drain drain_time docker_socket env_file volumes",
+    "executor fence pin_image drain drain_time docker_socket dialect env_file volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 from stackd.spec import shorthand
 from stackd.spec.document import Extension, FileObjectDocument, Located, NetworkDocument, VolumeDocument
@@ -46,13 +47,13 @@ class WrittenStack:
     extras: dict[str, object] = field(default_factory=dict)
 
 
-def read_stack(root: Node, problems: Problems) -> WrittenStack:
+def read_stack(root: Node, problems: Problems, *, as_compose: bool = False) -> WrittenStack:
     """Read a stack file from its YAML tree, and add errors to `problems`."""
     fields = Value(root, "", problems).fields(keys.STACK)
     return WrittenStack(
         name=fields.read("name", lambda field: field.sound_text(shorthand.stack_name), ""),
         version=fields.read("version", _version, DEFAULT_VERSION),
-        services=fields.read("services", _services, {}),
+        services=fields.read("services", partial(_services, as_compose=as_compose), {}),
         networks=fields.read("networks", read_networks, {}),
         volumes=fields.read("volumes", read_volumes, {}),
         secrets=fields.read("secrets", read_secrets, {}),
@@ -80,10 +81,10 @@ def _version(value: Value) -> str:
     return DEFAULT_VERSION if text in ("", "3") else text
 
 
-def _services(section: Value) -> dict[str, WrittenService]:
+def _services(section: Value, *, as_compose: bool) -> dict[str, WrittenService]:
     services = section.entries()
     for name, value in services.items():
-        check_name(value, shorthand.service_name, name)
+        check_name(value, partial(shorthand.service_name, has_dots=as_compose), name)
     return dict(_read_services(services))
 
 

@@ -102,8 +102,9 @@ class ReferenceResolver:
             return None
         said = said or AttachmentDocument()
         name = name_of(self._stack, key, network)
-        aliases = said.aliases if name in PREDEFINED_NETWORKS else (*said.aliases, service.name)
-        return NetworkAttachment(network=name, aliases=tuple(sorted(set(aliases))), driver_options=pairs(said.driver_opts))
+        own = set(said.aliases) - set(said.inherited)
+        aliases = own if name in PREDEFINED_NETWORKS else {*own, service.name}
+        return NetworkAttachment(network=name, aliases=tuple(sorted(aliases)), driver_options=pairs(said.driver_opts))
 
     # Mounts
 

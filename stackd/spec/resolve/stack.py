@@ -31,6 +31,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.resolve.built_images import with_prebuilt_images
 from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
+from stackd.spec.resolve.dialect import warn_of_dialect, with_dialect
 from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.source_map import SourceMap
@@ -66,14 +67,16 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     conflicts. Errors are added to `problems`, and the result is valid only if there are none.
     """
     stack = stack_name(document, around, problems)
-    path_problems = PathProblems(problems, sources)
+    path_problems, written = PathProblems(problems, sources), document
     if around.env_file_format == COMPOSE_FORMAT:
         document = with_prebuilt_images(with_compose_meaning(document), stack, path_problems)
     document = with_inherited_volumes(document, path_problems)
     resolver = _Resolver(document, stack, around, path_problems)
-    spec = resolver.spec()
+    spec = with_dialect(resolver.spec(), written, around, path_problems)
     check(document, stack, path_problems)
     check_canaries(spec, path_problems)
+    if not problems.errors():
+        warn_of_dialect(stack, written, around, path_problems)
     return Resolved(spec, frozenset(resolver.contents.read_paths))
 
 

@@ -129,7 +129,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
         secrets=(SecretSpec(name="shop_password", data=b"hush"),),
         networks=(NetworkSpec(name="shop_default"),),
     )
-    assert loaded.warnings == ()
+    assert [one.code for one in loaded.warnings] == ["spec.dialect"]  # for its anonymous volume
     assert loaded.side_files == ("./password", ".env", "app.env", "site.conf")
 
 

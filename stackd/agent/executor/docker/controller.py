@@ -37,6 +37,7 @@ from stackd.agent.executor.docker.engine.container_config import (
     NetworkEndpoint,
     check_supported,
     create_body,
+    with_kept_mounts,
     with_shared_ports,
 )
 from stackd.agent.executor.docker.engine.errors import is_missing_image, translate_errors
@@ -53,6 +54,7 @@ from stackd.agent.executor.docker.short_logs import read_short_log
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
 from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.lifecycle import kills_unhealthy
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.proc_stats import read_kernel_file
@@ -223,8 +225,10 @@ class DockerController:
         return container.handle
 
     async def startup(self) -> Startup | None:
+        if self._container.id and self._host.watch.track(self._container.id).health == "healthy":
+            return None
         container = await self._container.find()
-        if container is None or not container.running or container.health != "starting":
+        if container is None or not container.running or container.health not in ("starting", "unhealthy"):
             return None
         code = container.last_probe_code
         return Startup(container.pid, describe_failed_check(code, container.last_probe) if code else "")
@@ -295,7 +299,7 @@ class DockerController:
                 if await self._container.has_ended(watched):
                     await self._wait_for_oom_event(watched)
                     return await self._exit(watched)
-                if watched.health == "unhealthy":
+                if watched.health == "unhealthy" and kills_unhealthy(self._context):
                     return await self._stop_unhealthy(watched)
             except TaskFault:
                 if self._engine.available:
@@ -490,6 +494,9 @@ class DockerController:
                         spec.healthcheck is not None or not image_has_health_check(image)
                     )
                     body = start_gate.with_start_gate(body, image)
+                if self._context.spec.lifecycle:
+                    image = await asyncio.wrap_future(self._engine.image(spec.image))
+                    body = with_kept_mounts(body, self._context, image)
                 body = with_log_limits(body, await self._host.log_defaults.get(spec.image, spec.platform))
                 await self._create(body, spec.platform)
             except DockerApiError as error:
@@ -523,7 +530,7 @@ class DockerController:
             if await self._container.has_ended(watched):
                 await self._wait_for_oom_event(watched)
                 raise TaskExitedError(await self._exit(watched))
-            if watched.health == "unhealthy":
+            if watched.health == "unhealthy" and kills_unhealthy(self._context):
                 raise TaskExitedError(await self._stop_unhealthy(watched))
             if watched.health == "healthy":
                 return

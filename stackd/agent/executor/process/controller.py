@@ -28,6 +28,7 @@ from stackd.agent.executor.base import (
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import describe_failed_check, exit_of, stop_signal
 from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
@@ -128,6 +129,8 @@ class ProcessController:
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))
             self._set_container_spec(context.spec.container)
+        mounts = with_kept_volumes(context, context.spec.container.mounts)
+        context = with_container(context, msgspec.structs.replace(context.spec.container, mounts=mounts))
         check_command(context.spec)
         if rootless:
             check_rootless(context.spec)
@@ -421,7 +424,7 @@ class ProcessController:
             state = await self._probe(monitor, check, tracker)
             if state is HealthStatus.HEALTHY:
                 return
-            if state is HealthStatus.UNHEALTHY:
+            if state is HealthStatus.UNHEALTHY and kills_unhealthy(self._context):
                 break
             await _ended_within(monitor, tracker.next_delay_seconds)
             self._report_oom_kills(on_oom_kills)
@@ -435,7 +438,7 @@ class ProcessController:
             return
         tracker = HealthTracker(self._check, time.monotonic(), healthy=True)
         while not await _ended_within(monitor, tracker.next_delay_seconds):
-            if await self._probe(monitor, self._check, tracker) is HealthStatus.UNHEALTHY:
+            if await self._probe(monitor, self._check, tracker) is HealthStatus.UNHEALTHY and kills_unhealthy(self._context):
                 await self.stop()
 
     async def _probe(self, monitor: MonitorClient, check: ResolvedHealthCheck, tracker: HealthTracker) -> HealthStatus:
@@ -445,11 +448,12 @@ class ProcessController:
             return tracker.state
         _, code, *text = response.split(" ", 2)
         state = tracker.record(code == "0" or self._is_paused, time.monotonic())
-        if code != "0":
+        if state is HealthStatus.HEALTHY:
+            self._startup = None
+        else:
             output = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
-            if self._startup is not None:
-                self._startup = Startup(self._startup.pid, describe_failed_check(int(code), output))
-            if state is HealthStatus.UNHEALTHY:
+            self._startup = Startup(self._startup.pid if self._startup else 0, describe_failed_check(int(code), output))
+            if state is HealthStatus.UNHEALTHY and kills_unhealthy(self._context):
                 self._cause = f"unhealthy container: {output}" if output else "unhealthy container"
         return state
 

@@ -189,6 +189,9 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     if before.state < TaskState.ASSIGNED:
         return False  # the task has not been assigned to this node yet
     if reported.state is before.state:
+        is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
+        if is_news and (row := draft.specs.get(task.spec)) is not None and row.spec.lifecycle:
+            dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
         return _refresh(draft, before, _with_oom_kills(draft, task, before, reported))
     if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False

@@ -6,11 +6,13 @@ Docker version doesn't support is rejected by `check_supported`, never silently 
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, assert_never
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.lifecycle import kept_volume
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND
@@ -215,7 +217,9 @@ def _without_empty(settings: Body) -> Body:
 def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Sequence[NetworkEndpoint]) -> Body:
     """Return the container's `HostConfig`. The restart policy is always "no", because the cluster decides about restarts."""
     task, container = context.spec, context.spec.container
-    mounts = [_mount(mount) for mount in container.mounts if not mount.create_host_path and not mount.tmpfs_options]
+    mounts = [
+        _mount(mount) for mount in container.mounts if not (mount.create_host_path or mount.relabel) and not mount.tmpfs_options
+    ]
     mounts += [{"Type": "bind", "Source": file.source, "Target": file.target, "ReadOnly": True} for file in files]
     return {
         "NetworkMode": endpoints[0].name if endpoints else "bridge",
@@ -226,7 +230,7 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
         **_privileges(container),
         **_without_empty(
             {
-                "Binds": [_bind(mount) for mount in container.mounts if mount.create_host_path],
+                "Binds": [_bind(mount) for mount in container.mounts if mount.create_host_path or mount.relabel],
                 "Tmpfs": {mount.target: _tmpfs_options(mount) for mount in container.mounts if mount.tmpfs_options},
                 "DeviceRequests": [_device_request(request) for request in container.device_requests],
                 **{_NAMESPACE_MODES[name]: "host" for name in container.host_namespaces},
@@ -387,12 +391,26 @@ def _mount(mount: Mount) -> Body:
     return body
 
 
+def with_kept_mounts(body: Body, context: TaskContext, image: Body) -> Body:
+    """Name the anonymous volumes of a create request, and those that the `image`'s settings declare, so that they are kept."""
+    host = body["HostConfig"]
+    mounts = list(host.get("Mounts") or ())
+    taken = {*(one["Target"] for one in mounts), *(one.target for one in context.spec.container.mounts)}
+    declared = {posixpath.normpath(path) for path in image.get("Volumes") or () if path.startswith("/")}
+    mounts += [{"Type": "volume", "Target": target} for target in sorted(declared - taken)]
+    named = [
+        {**one, "Source": kept_volume(context, one["Target"])} if one["Type"] == "volume" and not one.get("Source") else one
+        for one in mounts
+    ]
+    return {**body, "HostConfig": {**host, "Mounts": named}}
+
+
 def _bind(mount: Mount) -> str:
     """Return a bind mount in the legacy `Binds` format, which creates a missing source in every Docker version.
 
     `Mounts` can do that only since API 1.42.
     """
-    options = [*(["ro"] if mount.read_only else []), *filter(None, (mount.propagation, mount.consistency))]
+    options = [*(["ro"] if mount.read_only else []), *filter(None, (mount.propagation, mount.consistency, mount.relabel))]
     return ":".join(filter(None, (mount.source, mount.target, ",".join(options))))
 
 

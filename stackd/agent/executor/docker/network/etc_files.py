@@ -11,6 +11,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.records import ContainerInfo
+from stackd.agent.executor.lifecycle import service_names
 from stackd.agent.executor.network.hosts_files import host_resolv_conf, own_names, stackd_resolv_conf
 from stackd.net.dns.sockets import ADDRESS
 from stackd.net.dns.upstream import nameservers
@@ -30,7 +31,7 @@ def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[s
     if container.hosts_file and address:
         path = Path(container.hosts_file)
         docker_address = container.addresses[0][0].partition("/")[0] if container.addresses else ""
-        names = own_names(container.hostname, context.spec.container.domainname)
+        names = own_names(container.hostname, context.spec.container.domainname) + service_names(context)
         _overwrite(path, rewrite_hosts(path.read_text(), names, docker_address, address))
     if not container.resolver_file:
         return ()

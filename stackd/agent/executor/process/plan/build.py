@@ -14,6 +14,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.exit_status import stop_signal
+from stackd.agent.executor.lifecycle import service_names
 from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MonitorPlan, MountPlan, PortPlan, PrivilegesPlan
 from stackd.agent.executor.network.hosts_files import (
     build_resolv_conf,
@@ -183,7 +184,9 @@ def hosts_of(context: TaskContext, node: NodeDescription, allocation: TaskAlloca
     # Other tasks cannot connect to the address on the node's bridge, so prefer the one on the first cluster network.
     attachments = context.assignment.attachments if allocation.address and CLUSTER_NETWORKS_FEATURE in node.features else ()
     address = next((one.v4.partition("/")[0] for one in attachments if one.v4), allocation.address)
-    return static_hosts(own_names(hostname_of(context, node), context.spec.container.domainname), address, further)
+    return static_hosts(
+        own_names(hostname_of(context, node), context.spec.container.domainname) + service_names(context), address, further
+    )
 
 
 def task_environment(container: ContainerSpec, hostname: str, *, on_host: bool) -> tuple[str, ...]:

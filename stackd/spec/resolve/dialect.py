@@ -1,0 +1,121 @@
+"""Applies a stack's dialect to its services, and warns where they won't behave as they do under Compose."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from stackd.spec.compose_dialect import PROJECT_NAME
+from stackd.spec.document import DeployDocument, ServiceDocument, StackDocument
+from stackd.spec.lifecycle import with_lifecycle
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, LoadContext
+from stackd.spec.names import name_of
+from stackd.spec.nodes import Scalar
+from stackd.spec.path_problems import PathProblems
+from stackd.spec.resolve.references import networks_of
+from stackd.spec.stack import Lifecycle, LifecycleRules, MountType, ServiceSpec, StackSpec
+
+_HINT = "set `x-stackd: {dialect: compose}` for Compose's behavior, or `dialect: swarm` to keep this"
+
+_IGNORED_VARIABLES = {
+    PROJECT_NAME: "set the top-level `name`, or use --project-name",
+    "COMPOSE_FILE": "pass the files with -f and -n, or list them in .stackd.yaml",
+    "COMPOSE_ENV_FILES": "use --env-file",
+}
+
+
+def with_dialect(spec: StackSpec, document: StackDocument, around: LoadContext, problems: PathProblems) -> StackSpec:
+    """Return the stack with Compose's life cycle, if its settings choose or imply that. `document` is as it was written."""
+    is_explicit = around.dialect == COMPOSE_DIALECT
+    if _follows_swarm(around):
+        return spec
+    is_for_one_host = all(_is_plain(one.deploy) for one in document.services.values())
+    common = LifecycleRules(kind=Lifecycle.COMPOSE if is_explicit else Lifecycle.RECOVERING, stays_together=is_for_one_host)
+
+    def with_rules(service: ServiceSpec) -> ServiceSpec:
+        rules = _rules(common, spec.name, document, document.services[service.name])
+        if not is_explicit:
+            return replace(service, implied_lifecycle=rules)
+        task, settings = with_lifecycle(service.task, service.settings, rules)
+        return replace(service, task=task, settings=settings)
+
+    return replace(spec, services=tuple(map(with_rules, spec.services)))
+
+
+def warn_of_dialect(stack: str, document: StackDocument, around: LoadContext, problems: PathProblems) -> None:
+    """Say what a stack does differently than under Compose."""
+    if _follows_swarm(around):
+        _warn_of_swarm_rules(document, around, problems)
+    elif around.dialect:
+        _warn_of_differences(stack, document, around, problems)
+
+
+def _follows_swarm(around: LoadContext) -> bool:
+    return around.dialect != COMPOSE_DIALECT if around.dialect else around.env_file_format != COMPOSE_FORMAT
+
+
+def _is_plain(deploy: DeployDocument) -> bool:
+    """Return True unless a `deploy` section says where or how often to run. Files for one host have limits there, too."""
+    return (
+        deploy.mode in ("", "replicated") and deploy.replicas in (None, 0, 1) and deploy.placement == DeployDocument().placement
+    )
+
+
+def _rules(common: LifecycleRules, stack: str, document: StackDocument, service: ServiceDocument) -> LifecycleRules:
+    binds = {posixpath.normpath(one.value.target): one for one in service.volumes if one.value.type == MountType.BIND}
+    container = f"{stack}-{service.name}-1"
+    own = () if service.container_name or len(container) > 63 else (container,)
+    return replace(
+        common,
+        has_restart_policy=bool(service.restart or service.deploy.restart_policy or service.extension.trigger),
+        created=tuple(target for target, one in binds.items() if isinstance(one.node, Scalar)),
+        relabels=tuple((target, one.value.relabel) for target, one in binds.items() if one.value.relabel),
+        aliases=tuple(
+            (name_of(stack, key, document.networks.get(key)), alias)
+            for key, attachment in networks_of(service).items()
+            for alias in (*own, *(attachment.inherited if attachment else ()))
+        ),
+    )
+
+
+def _warn_of_swarm_rules(document: StackDocument, around: LoadContext, problems: PathProblems) -> None:
+    for mount in (one for service in document.services.values() for one in service.volumes if one.value.relabel):
+        message = f'{mount.path}: the volume option "{mount.value.relabel}" has no effect'
+        problems.warning("spec.value.ignored", message, mount.path, "remove it, or set `x-stackd: {dialect: compose}`")
+    if not around.dialect and (found := next(_swarm_rules(document, around), None)):
+        path, what = found
+        problems.key_warning("spec.dialect", f"{path}: unlike under Compose, {what}", path, _HINT)
+
+
+def _swarm_rules(document: StackDocument, around: LoadContext) -> Iterator[tuple[str, str]]:
+    """Yield the keys that mean something else under Compose, the worst first. Defaults count only in a file for one host that
+    is named like a Compose file, because nearly every file relies on some.
+    """
+    services = document.services.values()
+    for mount in (one for service in services for one in service.volumes):
+        if mount.value.type == MountType.VOLUME and not mount.value.source:
+            yield mount.path, "this volume is empty after each restart"
+    if "compose" not in posixpath.basename(around.file) or not all(_is_plain(one.deploy) for one in services):
+        return
+    for one in services:
+        if one.healthcheck is not None and not one.healthcheck.disable:
+            yield f"{one.path}.healthcheck", "an unhealthy task is killed, and nothing reaches it before it is healthy"
+        for mount in one.volumes:
+            if mount.value.type == MountType.BIND and isinstance(mount.node, Scalar) and not mount.value.read_only:
+                yield mount.path, "a missing folder is not created"
+        if not (one.restart or one.deploy.restart_policy):
+            yield one.path, "the service is restarted whenever it exits"
+    yield from ((one.path, "the volumes that its image declares are empty after each restart") for one in services)
+
+
+def _warn_of_differences(stack: str, document: StackDocument, around: LoadContext, problems: PathProblems) -> None:
+    for name, hint in _IGNORED_VARIABLES.items():
+        value = around.environment.get(name, "")
+        if value not in ("", stack.removesuffix(around.named_environment.suffix), posixpath.basename(around.file)):
+            problems.key_warning("spec.dialect", f"unlike Compose, stackd ignores the variable {name}", "services", hint)
+    restarted = (one for one in document.services.values() if one.restart not in ("", "no") and not one.read_only)
+    if (one := next(restarted, None)) is not None:
+        message = f"{one.path}: unlike under Compose, a restart discards the files outside of volumes"
+        problems.key_warning("spec.dialect", message, f"{one.path}.restart", "keep the files that matter in volumes")
