@@ -13,13 +13,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, EntryPlanView, WarningView
-from stackd.base.errors import Forbidden, Position, Problem, Refused, SpecErrors, StackdError
+from stackd.base.errors import Forbidden, Position, Problem, SpecErrors, StackdError
 from stackd.base.records import pairs
 from stackd.engine.admit.declaration_inputs import ClusterChanges
 from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declaration import DeclaredNode
-from stackd.engine.state.declared_entries import declaration, fingerprints, revoked_users, unbound_nodes
+from stackd.engine.state.declared_entries import declaration, fingerprints, revoked_users, stored_entries, unbound_nodes
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Source
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Change, ChangeAction, Principal, PrincipalKind, Role
@@ -67,7 +67,7 @@ def draft_cluster(state: Store, sealer: BlobSealer, source: Source, commit: str,
         base=fingerprints(view, wanted),
     )
     copy = _applied(state, source.name, commit, file, StageContent(blobs=tuple(builder.blobs)), changes)
-    _check_result(copy.view, file)
+    _check_result(copy.view, file, dropped)
     after = describe_cluster(copy.view, sealer)
     for one in declaration(copy.view).nodes:
         if (node := view.nodes.get(one.node_id)) is not None:
@@ -141,19 +141,22 @@ def _applied(state: Store, source: str, commit: str, file: ClusterFile, stage: S
     return copy
 
 
-def _check_result(view: View, file: ClusterFile) -> None:
-    """Raise SpecErrors if a declared setting names something that doesn't exist, or if a stack could read a secret."""
+def _check_result(view: View, file: ClusterFile, dropped: Entries) -> None:
+    """Raise SpecErrors if the file leaves a setting that names something that doesn't exist, or if a stack could read a secret.
+    """
     cluster = view.cluster
     assert cluster is not None
-    targets = {one.name for one in cluster.backup_targets}
-    for path, kind, names, known in (
-        ("settings.backup", "backup target", [cluster.backup.to] if cluster.backup else [], targets),
-        ("settings.acme", "secret", [cluster.acme.dns_secret] if cluster.acme else [], view.secrets),
-        ("settings.notify", "secret", cluster.notify, view.secrets),
+    stored = stored_entries(view)
+    for path, section, names in (
+        ("settings.backup", "backup_targets", [cluster.backup.to] if cluster.backup else []),
+        ("settings.acme", "secrets", [cluster.acme.dns_secret] if cluster.acme else []),
+        ("settings.notify", "secrets", cluster.notify),
     ):
-        for name in (name for name in names if name and name not in known and path in file.entries):
-            with _located(file, path):
-                raise Refused("cluster.setting", f'there is no {kind} "{name}"', hint="declare it in the cluster file")
+        for name in filter(None, names):
+            exists = name in view.secrets if section == "secrets" else f"{section}.{name}" in stored
+            if not exists and (path in file.entries or f"{section}.{name}" in dropped):
+                message, hint = f"{path} needs {section}.{name}", "declare it, or change the setting"
+                raise SpecErrors([Problem("cluster.setting", message, _position(file, path), hint)])
     shared = {key.recipient for key in KeyUser(is_admin=True).keys_in(view)}
     for path, recipients in recipients_by_file(file).items():
         if not shared.isdisjoint(recipients):

@@ -1,0 +1,109 @@
+"""The predictions of `stackd plan --rebuild`."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.api.rpc.method import Empty
+from stackd.engine.admit import inputs
+from stackd.engine.state.status import VolumeBackup
+from stackd.manager.deploy.sops_keys import seal_key
+from tests.support.builders.live_manager import NODE
+from tests.support.builders.managed_cluster import ADMIN, STAGING_KEY, play_managed, sealed
+from tests.support.builders.planned_source import app
+from tests.support.builders.sources import a_loaded_stack
+
+ON_SSD = app(more="deploy: {placement: {constraints: [node.labels.disk == ssd]}}")
+
+
+async def export_with(cluster, files=()):
+    await cluster.declare(files=await cluster.export() | dict(files))
+    await cluster.manager.settle()
+
+
+def test_a_label_that_was_only_typed_is_missing_with_the_service_that_needs_it():
+    async def story(cluster):
+        await cluster.declare(files=await cluster.export() | {"shop.yaml": ON_SSD})
+        await cluster.run(inputs.UpdateNode, id=NODE, labels=(("disk", "ssd"),))
+        await cluster.manager.settle()
+        gaps = await cluster.gaps()
+        assert list(gaps) == ["entry nodes.host1", "service shop_web"]
+        assert "node.labels.disk == ssd" in gaps["service shop_web"]
+        await export_with(cluster)
+        assert not await cluster.gaps()
+
+    play_managed(story)
+
+
+def test_the_key_of_an_environment_is_missing_with_the_source_that_needs_it():
+    async def story(cluster):
+        await export_with(cluster)
+        await cluster.run(inputs.ChangeEnvironmentKey, name="staging", key=seal_key(STAGING_KEY, cluster.manager.key, 0))
+        await cluster.run(inputs.ChangeEnvironmentKey, name="staging", sources=("cluster",))
+        stack = app(more="secrets: [s]") + "secrets: {s: {file: ./s.enc}}"
+        await cluster.declare(files={"shop.yaml": stack, "s.enc": sealed("x", STAGING_KEY)})
+        assert list(await cluster.gaps()) == ["key environments.staging", "source cluster"]
+        await export_with(cluster)
+        assert not await cluster.gaps()
+
+    play_managed(story)
+
+
+def test_what_exists_only_on_the_hosts_is_missing():
+    async def story(cluster):
+        await export_with(
+            cluster, {"shop.yaml": app(more="volumes: ['data:/a', '/srv/b:/b', '/srv/c:/c:ro']") + "volumes: {data: }"}
+        )
+        await cluster.manager.apply(a_loaded_stack("typed").spec)
+        await cluster.manager.settle()
+        assert set(await cluster.gaps()) == {"stack typed", "data /srv/b", "data shop_data"}
+        await cluster.run(inputs.ReportBackup, name="shop_data", node=NODE, backup=VolumeBackup(target="nas", snapshot="1"))
+        assert "which the cluster file lacks" in (await cluster.gaps())["data shop_data"]
+
+    play_managed(story)
+
+
+def test_a_repository_that_has_outgrown_one_log_entry_is_reported(monkeypatch):
+    async def story(cluster):
+        await export_with(cluster, {"shop.yaml": app()})
+        monkeypatch.setattr("stackd.manager.rebuild.trial.MAX_ENTRY_BYTES", 4000)
+        assert not await cluster.gaps()
+        await export_with(cluster, {f"shop{number}.yaml": app() for number in range(6)})
+        assert "too large for one commit" in (await cluster.gaps())["source cluster"]
+
+    play_managed(story)
+
+
+def test_a_newest_commit_that_cannot_be_applied_is_reported():
+    async def story(cluster):
+        await export_with(cluster)
+        cluster.commit({".stackd-cluster.yaml": "settings: {history: 0}"})
+        assert list(await cluster.gaps()) == ["source cluster"]
+
+    play_managed(story)
+
+
+def test_a_cluster_without_a_cluster_file_would_lose_its_sources():
+    async def story(cluster):
+        source = replace(cluster.view.sources.get("cluster"), manages_cluster=False)
+        await cluster.run(inputs.PutSource, source=source, with_credentials=True)
+        assert {"cluster cluster file", "entry sources.cluster"} <= set(await cluster.gaps())
+
+    play_managed(story)
+
+
+def test_a_rebuild_that_waits_for_a_node_is_neither_busy_nor_failed():
+    async def story(cluster):
+        async def progress():
+            found = await cluster.handlers.rebuild_progress(Empty(), ADMIN)
+            return found.is_busy, found.has_failed
+
+        await cluster.declare("nodes: {west: {labels: {disk: ssd}}}", {"shop.yaml": ON_SSD})
+        assert await progress() == (False, False)
+        cluster.manager.node_works = False
+        await cluster.run(inputs.BindNode, id=NODE, name="west")
+        assert (await progress())[0]
+        await cluster.run(inputs.UpdateNode, id=NODE, labels_removed=("disk",))
+        assert await progress() == (False, True)
+
+    play_managed(story)
