@@ -1,0 +1,242 @@
+"""All hosts are destroyed, and new ones get everything back from git, one key, the registry and the backup target."""
+
+from __future__ import annotations
+
+import copy
+import json
+import re
+import shutil
+import subprocess
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from stackd.api.control.registries import LOG_IN, LoginRequest
+from stackd.images.logins import RegistryLogin
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from tests.support.builders.managed_cluster import RECOVERY_KEY, STACK_KEY, sealed
+from tests.support.builders.sources import Repository
+from tests.support.hosts.cluster import cluster_of
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.images import applications
+from tests.support.images.archives import entry, layer
+from tests.support.servers import docker_registry
+
+pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(1500)]
+needs_shop = pytest.mark.needs("haproxy", "restic", "postgres", "applications", "registry")
+
+EXAMPLE = Path(__file__).parents[3] / "examples" / "stacks" / "shop"
+SECONDS = 400.0
+NEED_DATABASE = {"shop_db", "shop_web", "shop_worker", "shop_proxy"}
+BACKED_UP = "release 1: 5 orders, 5 shipped"
+
+
+class Site:
+    """All that outlives the hosts: the repository, the key and the backups in `home`, and the network with the registry."""
+
+    def __init__(self, home, network):
+        self.home, self.network, self.cluster, self.registry = home, network, None, ""
+        self.repository, self.key = Repository(home / "ops"), home / "recovery.txt"
+        self.init = ("cluster", "init", "--git", self.repository.path, "--path", "cluster", "--manage-cluster")
+
+    @contextmanager
+    def new_hosts(self, number):
+        """Provide hosts with names and addresses that were never used, and destroy them with their disks."""
+        part = copy.copy(self.network)
+        part.hosts = [self.network.add_host(len(self.network.hosts)) for _ in range(number)]
+        with cluster_of(number, network=part, started=False) as self.cluster:
+            for node in self.cluster.nodes:
+                node.environment = {"STACKD_RESOLVE_IMAGE": "changed"} if self.registry else {}
+            self.cluster.start()
+            yield self.cluster
+
+    def run(self, *arguments, code=0, on=0):
+        done = self.cluster[on].cli(*arguments, seconds=SECONDS)
+        print(f"$ stackd {' '.join(map(str, arguments))}\n{done.err}{done.out}")
+        assert done.code == code, self.cluster.report()
+        return done
+
+    def export(self):
+        """Export the cluster into the repository, and return its file without the node IDs."""
+        self.run("cluster", "export", self.repository.path / "cluster", "--force")
+        return re.sub(r" +id: \w+\n", "", (self.repository.path / "cluster" / CLUSTER_FILE).read_text())
+
+    def commit_export(self):
+        text = self.export()
+        self.repository.commit({}, "export the cluster")
+        if "\n  cluster:" not in text:
+            self.run("source", "add", "cluster", *self.init[2:])
+        self.run("sync", "cluster")
+        self.run("plan", "--source", "cluster", "--exit-code")
+        self.run("approve", "cluster")
+
+    def gaps(self):
+        return {f"{one['kind']} {one['subject']}" for one in self.run("plan", "--rebuild", "-o", "json").json()["gaps"]}
+
+    def rebuild(self, *options, code=0):
+        return self.run(*self.init, "--age-key", self.key, "--advertise-addr", self.cluster[0].address, *options, code=code)
+
+    def join_others(self, output):
+        """Run the join commands that a rebuild has printed."""
+        commands = re.findall(r"^ +stackd (cluster join --token .*)", output, re.MULTILINE)
+        assert len(commands) == len(self.cluster.nodes) - 1
+        for number, command in enumerate(commands, 1):
+            self.run(*command.split(), "--advertise-addr", self.cluster[number].address, on=number)
+
+    def request(self, method="GET"):
+        target = ("--resolve", f"shop.test:443:{self.cluster[0].host_of.address}", "https://shop.test/")
+        curl = ["curl", "-skf", "--noproxy", "*", "--max-time", "20", "-X", method, *target]
+        return subprocess.run([*self.network.hosts[0].enter, *curl], capture_output=True, text=True, check=False).stdout.strip()
+
+    def until_page(self, text):
+        self.cluster.eventually(lambda: self.request() == text, f"the shop says {text}", SECONDS)
+
+    @contextmanager
+    def serving_only_the_backup(self):
+        pages, done = set(), threading.Event()
+
+        def watch():
+            while not done.wait(0.2):
+                pages.add(self.request())
+
+        (thread := threading.Thread(target=watch)).start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
+        assert pages | {self.request(), ""} == {"", BACKED_UP}
+
+
+@pytest.fixture
+def site(tmp_path):
+    with network_of_hosts(1) as network:
+        yield Site(tmp_path, network)
+
+
+@pytest.fixture
+def shop(site):
+    """Put the example's images into a private registry, and its files into the repository."""
+    code, host = layer(entry("app/shop.py", (EXAMPLE / "shop.py").read_bytes())), site.network.hosts[0]
+    with docker_registry.serving(site.home, host) as site.registry:
+        builders = applications.postgres_image, applications.redis_image, applications.nginx_image
+        images = *(build() for build in builders), applications.gunicorn_image("shop:1", code)
+        host.call(lambda: [docker_registry.push_archive(site.home, site.registry, image) for image in images])
+        file = shutil.copytree(EXAMPLE, site.repository.path / "stacks" / "shop") / "stack.yaml"
+        text = file.read_text().replace(" image: ", f" image: {site.registry}/").replace(", tls: off", "")
+        text = re.sub("before: pg_dump.*", "hold: pause\n      volumes: {when_missing: restore}", text)
+        file.write_text(
+            text.replace("\n  db:\n", "\n  db:\n    deploy: {placement: {constraints: [node.labels.disk == ssd]}}\n")
+        )
+        yield site
+
+
+def open_shop(site):
+    """Set the shop up by hand, with the database on the last host, and take five orders."""
+    first, last = site.cluster[0], site.cluster[-1]
+    (site.home / "credentials").write_text("RESTIC_PASSWORD=swordfish\n")
+    site.run("backup", "target", "add", "nas", site.home / "nas", "--credentials", site.home / "credentials")
+    user, password = docker_registry.USER.split(":")
+    login = RegistryLogin(registry=site.registry, user=user, password=password, authority=(site.home / "ca.crt").read_text())
+    with first.client() as client:
+        client.call(LOG_IN, LoginRequest(login=login))
+    site.run("node", "update", "--entry", "on", first.name)
+    site.run("node", "update", "--label-add", "disk=ssd", last.name)
+    site.run("secret", "keygen")
+    site.run("secret", "encrypt", site.repository.path / "stacks/shop/password.txt")
+    site.run("secret", "keygen", "--recovery", site.key)
+    site.repository.commit({}, "release 1")
+    site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
+    site.run("sync", "--wait")
+    site.until_page("release 1: 0 orders, 0 shipped")
+    assert [site.request("POST") for _ in range(5)][-1] == "order 5"
+    site.until_page(BACKED_UP)
+    site.commit_export()
+
+
+@pytest.mark.long
+@needs_shop
+def test_three_hosts_come_back_with_every_row_and_what_is_left_out_is_predicted(shop):
+    with shop.new_hosts(3) as old:
+        old.form(3)
+        open_shop(shop)
+        assert shop.gaps() == {"data shop_pgdata"}
+        shop.run("volume", "backup", "shop_pgdata")
+        assert shop.request("POST") == "order 6"
+        path = f"cluster/{CLUSTER_FILE}"
+        whole = (shop.repository.path / path).read_text()
+        without_label = shop.repository.commit({path: whole.replace("    labels:\n      disk: ssd\n", "")})
+        assert shop.gaps() == {f"entry nodes.{old[2].name}", *(f"service {name}" for name in NEED_DATABASE)}
+        without_key = shop.repository.commit({path: re.sub(" +age_keys: .*\n", "", whole)})
+        assert shop.gaps() == {"key settings.age_keys", "source ops"}
+        shop.repository.commit({path: whole})
+        shop.run("plan", "--rebuild", "--exit-code")
+        before, first = shop.export(), ("--node", old[0].name)
+
+    with shop.new_hosts(1) as new:
+        assert "cannot decrypt" in shop.rebuild(*first, "--ref", without_key, code=5).out
+        assert not new[0].services()
+
+    with shop.new_hosts(3) as new:
+        shop.join_others(shop.rebuild(*first, "--ref", without_label).out)
+        shop.rebuild(*first, "--ref", without_label, code=5)
+        assert {name for name in ("shop_queue", *NEED_DATABASE) if not new[0].running_tasks(name)} == NEED_DATABASE
+
+    with shop.new_hosts(3) as new, shop.serving_only_the_backup():
+        shop.join_others(shop.rebuild(*first).out)
+        shop.until_page(BACKED_UP)
+        assert new[0].running_tasks("shop_db")[0].node == new[2].name
+        assert shop.export() == before
+        shop.run("sync", "--wait")
+
+
+@pytest.mark.long
+@needs_shop
+def test_a_single_host_comes_back_with_one_command(shop):
+    with shop.new_hosts(1) as old:
+        old.form(1)
+        open_shop(shop)
+        shop.run("volume", "backup", "shop_pgdata")
+        shop.run("plan", "--rebuild", "--exit-code")
+        before = shop.export()
+
+    with shop.new_hosts(1), shop.serving_only_the_backup():
+        assert "https://shop.test" in shop.rebuild().out
+        assert shop.request() == BACKED_UP
+        assert shop.export() == before
+
+
+def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(site):
+    web = {"image": "any", "command": ["sleep", "600"], "deploy": {"placement": {"constraints": ["node.labels.disk == ssd"]}}}
+    text = """
+        settings: {allow: [host]}
+        nodes: {east: {}, west: {labels: {disk: ssd}}}
+        secrets: {chat: {file: ./chat.enc}}
+        sources: {ops: {path: stacks}}
+    """
+    files = {
+        f"cluster/{CLUSTER_FILE}": text,
+        "cluster/chat.enc": sealed("x"),
+        "stacks/app.yaml": json.dumps({"services": {"web": web}}),
+    }
+    commit = site.repository.commit(files)
+    with site.new_hosts(2) as cluster:
+        site.key.write_text(STACK_KEY)
+        assert "not for the recovery key" in site.rebuild("--node", "east", code=1).err
+        assert cluster[0].state == "idle"
+
+        site.key.write_text(RECOVERY_KEY)
+        done = site.rebuild("--node", "east")
+        assert commit in done.err
+        site.join_others(done.out)
+        assert cluster.eventually(lambda: cluster[0].running_tasks("app_web"), "it runs")[0].node == cluster[1].name
+        site.run("plan", "--rebuild", "--exit-code")
+
+        site.repository.commit({f"cluster/{CLUSTER_FILE}": text.replace("east: {}", "east: {labels: {a: b}}")})
+        site.run("sync", "cluster")
+        assert "~ update nodes.east" in site.run("plan", "-f", site.repository.path / "cluster").out
+        assert "app_web would run 0 of 1" in site.run("node", "update", "--label-rm", "disk", cluster[1].name).err
+        site.run("approve", "cluster")
+        assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {"disk": "ssd"}]
