@@ -62,3 +62,17 @@ def newest_of_each_history(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
         newest.setdefault((one.cluster, one.lineage or one.label), one)
     first = next((one for one in reversed(snapshots) if one.cluster), None)
     return [one for one in newest.values() if one.cluster or first is None or one.at > first.at or one.node != first.node]
+
+
+def without_continued_histories(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Leave out each history that had ended when another cluster began a later generation of its data, as after a rebuild.
+    `snapshots` are sorted newest first.
+    """
+    first = {(one.cluster, one.lineage): one for one in snapshots}
+    last = {(one.cluster, one.lineage): one for one in reversed(snapshots)}
+    continued = {
+        key
+        for key, end in last.items()
+        if any(one.lineage == end.lineage and one.generation > end.generation and one.at > end.at for one in first.values())
+    }
+    return [one for one in snapshots if (one.cluster, one.lineage) not in continued]

@@ -30,6 +30,9 @@ CLUSTER_TAG_PREFIX = "cluster:"
 LINEAGE_TAG_PREFIX, GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX = "lineage:", "generation:", "number:"
 """Prefixes of the restic tags with the identity of a volume's data, and the backup's number within its generation."""
 
+SOURCE_TAG_PREFIX = "source:"
+"""Prefix of the restic tag that names the source whose stack used the volume. Nothing follows for a manual deployment."""
+
 _DUMP_TAG_PREFIX = "dump:"
 
 
@@ -61,6 +64,10 @@ class Snapshot(Record):
     def volume(self) -> str:
         """Return the name of the volume, without the node that its label may have."""
         return self.label.partition("@")[0]
+
+    @property
+    def source(self) -> str | None:
+        return self.tag(SOURCE_TAG_PREFIX)
 
     @property
     def lineage(self) -> str:

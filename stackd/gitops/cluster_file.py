@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.base.errors import SpecErrors, StackdError
+from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.engine.state.model import Source
 from stackd.gitops.credentials import Credentials
 from stackd.gitops.remote import validate_path
@@ -47,10 +47,18 @@ def source_fields(value: Any) -> dict[str, Any]:
     return fields_for(Source, SOURCES, value) | {"interval_ns": value["interval"] or None, "credentials": credentials}
 
 
-def own_entries(entries: Entries, url: str, path: str) -> dict[str, Any]:
-    """Return the sources that a cluster file declares for its own directory, and that could therefore manage the cluster."""
-    return {
-        name: value
-        for name, value in entries_in(entries, SOURCES).items()
-        if value["git"] in ("", url) and validate_path(value["path"]) == validate_path(path) and not value["after"]
-    }
+def own_entry(entries: Entries, url: str, ref: str, path: str) -> tuple[str, Any]:
+    """Return the name and the entry of the source that reads a cluster file: the marked one, or else the one at the file's own
+    location, as in an export from before any source was marked. Raises Refused if there are several.
+    """
+    sources = entries_in(entries, SOURCES)
+    found = [name for name, one in sources.items() if one["manages_cluster"]] or [
+        name
+        for name, one in sources.items()
+        if (one["git"] or url, one["ref"], validate_path(one["path"]), one["after"]) == (url, ref, validate_path(path), "")
+    ]
+    if len(found) > 1:
+        hint = "set `manages_cluster: true` on exactly one source"
+        raise Refused("cluster.file.source", f"cannot tell which of {', '.join(found)} manages the cluster", hint=hint)
+    name = found[0] if found else DEFAULT_NAME
+    return name, sources.get(name, SOURCES.default)

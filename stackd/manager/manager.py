@@ -49,6 +49,7 @@ from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.raft import consensus
 from stackd.security.keys import Purpose, RootKey
@@ -139,6 +140,7 @@ class Manager:
             VolumeBackupScheduler(writer, backups, clock).controller,
             TargetSurveyor(writer, backups).controller,
             JobScheduler(writer).controller,
+            MissingVolumeRestorer(writer, backups).controller,
             AutoRestorer(writer, backups).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
             ImageRetention(writer, self._retain_images).controller,

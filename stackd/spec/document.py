@@ -250,6 +250,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     env_file: str = ""
     canary: CanaryDocument | None = None
     dialect: str = ""
+    when_missing: str = ""
 
     @property
     def trigger(self) -> RunSettings | None:

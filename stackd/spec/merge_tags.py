@@ -25,8 +25,11 @@ T = TypeVar("T")
 _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
 
-_EXTENSION_FIELDS = {"volumes": "when_lost", "route": "routes"}
-"""The keys of `x-stackd` that are stored under another name. The section `volumes` has only one key."""
+_FLATTENED: dict[str, dict[str, Any]] = {
+    "update": {"progress_deadline": None, "canary": None},
+    "volumes": {"when_lost": "", "when_missing": ""},
+}
+"""The sections of `x-stackd` whose keys are stored in the extension itself, with their defaults."""
 
 
 def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
@@ -51,8 +54,8 @@ def remove_path(document: T, path: tuple[str, ...]) -> T:
         return {**value, name: remove_path(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
     if not isinstance(value, msgspec.Struct):
         return document  # nothing to remove here
-    if isinstance(value, Extension) and name == "update":  # its keys are stored in the extension itself
-        return remove_path(document, rest) if rest else replace(value, progress_deadline=None, canary=None)  # type: ignore[return-value]
+    if isinstance(value, Extension) and name in _FLATTENED:
+        return remove_path(document, rest) if rest else replace(value, **_FLATTENED[name])  # type: ignore[return-value]
     name, rest = _field(value, name, rest)
     unmarked = remove_path(getattr(value, name), rest) if rest else field_default(type(value), name)
     return replace(value, **{name: unmarked})  # type: ignore[return-value]
@@ -62,8 +65,8 @@ def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[st
     """Translate the stack file key `name` to the attribute of the parsed section `record` that stores it. Return the attribute
     name and the key path to follow inside it. Raises KeyError if the key cannot be reset.
     """
-    if isinstance(record, Extension) and name in _EXTENSION_FIELDS:
-        return _EXTENSION_FIELDS[name], ()
+    if isinstance(record, Extension) and name == "route":
+        return "routes", ()
     if isinstance(record, BackupSettings) and name == "hold":
         return "stops", ()
     if name == EXTENSION:

@@ -129,7 +129,7 @@ class _Renderer:
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
-    volumes = {"when_lost": section.when_lost} if section.when_lost else None
+    volumes = {name: value for name in ("when_lost", "when_missing") if (value := getattr(section, name))} or None
     keys = {
         "executor": section.executor,
         "fence": section.fence,

@@ -548,6 +548,8 @@ class ServiceSettings(Record):
     drain_stop_first: Annotated[bool, since(DRAIN_ORDER_LEVEL)] = False
     stays_together: Annotated[bool, since(7)] = False
     """Set in a Compose stack without `deploy` settings, which was written for one host."""
+    restores_missing: Annotated[bool, since(7)] = False
+    """A volume that has no data in the cluster is restored from its backup before any task uses it."""
 
 
 class KeyEffect(enum.StrEnum):

@@ -129,7 +129,7 @@ class Run:
             await self.wait(1)
         self.is_settled = True
         for one in reversed(await self.history("") if self._trace else ()):
-            self.log("history:", one.source, self.commits[one.commit].build, one.result, one.message)
+            self.log("history:", one.source, self.commits[one.commit].build if one.stacks else "", one.result, one.message)
         for check in self._checks:
             await check.settled()
 

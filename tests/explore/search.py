@@ -14,6 +14,7 @@ from typing import NamedTuple
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
 from tests.explore.checks.data import Data
+from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
 from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
 from tests.explore.data.world import DataWorld
 from tests.explore.operations import OPERATIONS, NotApplicable

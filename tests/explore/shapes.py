@@ -65,6 +65,7 @@ class Shape:
     has_schedule: bool = False
     has_staging: bool = False
     has_rows: bool = False
+    is_declared: bool = False
     reverts: bool = False
     gate: str = ""
     prelude: tuple[str, ...] = ()
@@ -88,6 +89,8 @@ class Shape:
             web["volumes"] = ["data:/srv"]
             web["deploy"]["placement"] = {"constraints": ["node.labels.disk != true", *placement.get("constraints", ())]}
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
+        if self.is_declared:
+            web["x-stackd"]["volumes"] = {"when_missing": "restore"}
         if self.has_canary:
             web["x-stackd"]["update"] = update | {"canary": {"time": "5s"}}
         if release.worker:
@@ -139,6 +142,7 @@ SHAPES = {
         Shape("approval", replicas=1, has_migration=True, has_staging=True, gate="approval", prelude=("good", "approve")),
         Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window")),
         Shape("data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster")),
+        Shape("declared", replicas=1, has_rows=True, is_declared=True, prelude=("add-target", "back-up", "export")),
         Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
     )
 }

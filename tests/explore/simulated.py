@@ -19,7 +19,7 @@ from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, RevisionState
 from stackd.gitops.reader import StackReader
-from stackd.gitops.snapshot import Preview
+from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
@@ -29,6 +29,8 @@ from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.simulation.cluster import PACE, SimulatedCluster
 from stackd.simulation.host import ImageBehaviour
+from stackd.spec.cluster_file.read import read_cluster_file
+from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
 from tests.explore import virtual_cli
 from tests.explore.shapes import Build
@@ -50,14 +52,15 @@ class MemoryRepository:
         self._commits = {}
         self._readers = {}
         self._snapshots = {}
-        snapshot_of = self._snapshot
+        self.cluster_files = {}
+        snapshot_of, cluster_snapshot = self._snapshot, self.cluster_snapshot
 
         class Reader:
             def __init__(self, location, *, named_environment, **_):
-                self._environment = named_environment
+                self._environment, self._manages_cluster = named_environment, location.manages_cluster
 
             async def snapshot(self, commit=""):
-                return snapshot_of(commit, self._environment)
+                return cluster_snapshot() if self._manages_cluster else snapshot_of(commit, self._environment)
 
             async def changed(self):
                 await asyncio.sleep(30)
@@ -79,7 +82,14 @@ class MemoryRepository:
             self._snapshots[commit, environment] = reader.read(text_tree(self._commits[commit]), "ops").snapshot(commit)
         return self._snapshots[commit, environment]
 
+    def cluster_snapshot(self, *_):
+        """Return the newest commit of the branch that has only the cluster file."""
+        file = read_cluster_file(DictFiles(self.cluster_files))
+        return SourceSnapshot(hashlib.sha1(repr(list(file.entries)).encode()).hexdigest(), cluster_file=file)
+
     async def read(self, source, ref, commit=""):
+        if source.manages_cluster:
+            return Preview(self.cluster_snapshot())
         return Preview(self._snapshot(commit, NamedEnvironment(source.environment, source.suffix)))
 
     async def graph(self, source):

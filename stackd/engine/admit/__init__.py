@@ -65,6 +65,7 @@ from stackd.engine.admit.data_inputs import (
     ReportCopies,
     ReportDuplicates,
     ReportFork,
+    ReportMissingVolume,
     ReportSurvey,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
@@ -223,7 +224,9 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return remove_volume(draft, dirty, given)
         case ReportVolumes():
             return report_volumes(draft, dirty, given)
-        case ReportCopies() | ReportSurvey() | ReportFork() | ReportDuplicates() | ReportClusterRestore():
+        case (
+            ReportCopies() | ReportSurvey() | ReportFork() | ReportDuplicates() | ReportClusterRestore() | ReportMissingVolume()
+        ):
             return admit_data_report(draft, dirty, given)
         case SetBackupTarget():
             return set_backup_target(draft, dirty, given)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
+from stackd.base.time import Instant
 from stackd.engine.state.data_identity import AgentHost, FoundCopy, TargetSurvey
 
 
@@ -40,4 +41,12 @@ class ReportClusterRestore(Record):
     """Report that the state was restored from a backup, so that it may be older than the data on the nodes."""
 
 
-DataReport = ReportCopies | ReportSurvey | ReportFork | ReportDuplicates | ReportClusterRestore
+class ReportMissingVolume(Record):
+    """Report that an awaited volume can't be restored, or that its service's version of the time `absent_at` has no backup."""
+
+    name: str
+    error: str = ""
+    absent_at: Instant = Instant(0)
+
+
+DataReport = ReportMissingVolume | ReportCopies | ReportSurvey | ReportFork | ReportDuplicates | ReportClusterRestore

@@ -19,6 +19,7 @@ from stackd.engine.admit.data_inputs import (
     ReportCopies,
     ReportDuplicates,
     ReportFork,
+    ReportMissingVolume,
     ReportSurvey,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
@@ -816,6 +817,7 @@ OBSERVATIONS = (
     ReportFork,
     ReportDuplicates,
     ReportClusterRestore,
+    ReportMissingVolume,
     ReportBackup,
     JudgeCanary,
     ReportCandidate,

@@ -20,6 +20,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.outcomes import UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_waits import has_excused_wait
 from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, RestartCondition
 
@@ -32,7 +33,11 @@ def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited:
     changes, so that a crash loop doesn't alternate between two outcomes.
     """
     allowed, deadline = _allowed_time(view, service), before.deadline
-    if not allowed or any(row is not None and _may_still_finish(view, row) for row in awaited):
+    if (
+        not allowed
+        or has_excused_wait(view, service)
+        or any(row is not None and _may_still_finish(view, row) for row in awaited)
+    ):
         return Deadline()
     if deadline.is_missed:
         return deadline

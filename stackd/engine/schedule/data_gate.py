@@ -7,16 +7,13 @@ from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.volumes import VolumeAffinity
 from stackd.engine.state.data_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
 from stackd.engine.state.data_identity import Candidacy
+from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
+from stackd.engine.state.task_waits import VOLUME_UNCHECKED as VOLUME_UNCHECKED
+from stackd.engine.state.task_waits import VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
-
-VOLUME_UNDECIDED = "schedule.volume_undecided"
-"""Reason code of a task that waits until a user chooses its data."""
-
-VOLUME_UNCHECKED = "schedule.volume_unchecked"
-"""Reason code of a task that waits until a backup target or a node has said which data it has."""
 
 
 def blocked_by_data(
@@ -37,7 +34,7 @@ def blocked_by_data(
 
 def _waits_for_target(view: View, name: str) -> PlacementFailure | None:
     """Hold back every user of a new volume, also one without backup settings of its own, such as a migration."""
-    for volume in undecided_volumes(view) if is_new(view, name) else ():
+    for volume in undecided_volumes(view) if is_new(view, name) and not is_missing(view, name) else ():
         if volume.name == name and awaited_backup(view, volume) is not None:
             why = f"volume {name} is new, but {volume.target} has another cluster's backup of it"
             return _failure(VOLUME_UNDECIDED, f"{why}; {choices_for_new_volume(view, name, volume.target)}")

@@ -12,8 +12,10 @@ from functools import partial
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
+from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
+from stackd.engine.schedule.restore_gate import hold_for_restores
 from stackd.engine.schedule.shared_network import beside_network_users, find_network_owners
 from stackd.engine.schedule.silent_hosts import blocked_by_silent_hosts
 from stackd.engine.schedule.stop_first_fallback import fall_back_to_stop_first
@@ -30,11 +32,14 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.resources import Generic
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_waits import EXCUSED
+from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
@@ -102,6 +107,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
     nodes.start_group(service, digest)
     spec = spec_of(draft, digest)
     volumes = persistent_volumes(spec)
+    missing = tuple(name for name in volumes if is_missing(draft, name))
     for batch in _batches(draft, service_id, tasks):
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
@@ -114,7 +120,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
             spec=narrowed,
             tasks=shared.tasks,
             network_drivers=network_drivers(draft, spec),
-            avoids=nodes_with_stale_copies(draft, volumes),
+            avoids=nodes_with_stale_copies(draft, tuple(name for name in volumes if name not in missing)),
             beside={
                 task.id: old.node_id
                 for task in batch
@@ -125,6 +131,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
         placements.unplaced |= blocked | shared.blocked
         if placements.unplaced:
             fall_back_to_stop_first(draft, group, nodes, placements)
+        hold_for_restores(draft, missing, placements)
         for task in batch:
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
@@ -176,6 +183,8 @@ def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic, netw
     task = msgspec.structs.replace(task, node_id=node_id, generic=given, network_task=network_task)
     draft.put(task)
     status = draft.status_of(task.id)
+    if status.reason in EXCUSED and (rollout := draft.rollouts.get(task.service_id)) and rollout.state in ACTIVE:
+        draft.put(msgspec.structs.replace(rollout, progress_at=draft.now))
     draft.put(
         msgspec.structs.replace(
             status, state=TaskState.ASSIGNED, at=draft.now, message="assigned to a node", error="", reason=""
@@ -186,6 +195,7 @@ def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic, netw
 
 def _mark_pending(draft: Draft, service: Service, refused: list[tuple[Task, PlacementFailure]]) -> None:
     """Mark tasks as pending with the reason why they cannot be placed, and emit one event for the service."""
+    refused = [(task, with_awaited_nodes(draft, service, failure)) for task, failure in refused]
     is_new_failure = False
     for task, failure in refused:
         status = draft.status_of(task.id)

@@ -8,8 +8,6 @@ import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.schedule.data_gate import (
-    VOLUME_UNCHECKED,
-    VOLUME_UNDECIDED,
     blocked_by_data,
 )
 from stackd.engine.schedule.placement import PlacementFailure
@@ -23,6 +21,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (

@@ -24,6 +24,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_waits import has_excused_wait
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, ServiceSettings, UpdateConfig, UpdateOrder
@@ -145,7 +146,10 @@ def count_failures(slots: SlotSet) -> None:
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
         act_on_failure(draft, service, rollout, config.failure_action, describe_ended_task(draft, service, failed[0]))
     elif 0 < progress_deadline(draft, rollout, config) <= draft.now:
-        _act_on_stall(draft, service, rollout, config)
+        if has_excused_wait(draft, service):
+            put_rollout(draft, rollout, progress_at=draft.now)
+        else:
+            _act_on_stall(draft, service, rollout, config)
 
 
 def progress_deadline(view: View, rollout: Rollout, config: UpdateConfig) -> Instant:

@@ -135,6 +135,20 @@ class TargetSurvey(Record):
     error: str = ""
 
 
+class AwaitedRestore(Record):
+    """A volume without data that is to be restored on the node which the scheduler has chosen for its task.
+
+    `group` has all volumes that this task lacked. `absent_at` is the update time of the service for which its target had no
+    snapshot.
+    """
+
+    volume: str
+    node_id: NodeId
+    group: tuple[str, ...]
+    error: str = ""
+    absent_at: Instant = Instant(0)
+
+
 class DataHistory(Record):
     """The cluster's knowledge about its own and other clusters' data.
 
@@ -152,6 +166,7 @@ class DataHistory(Record):
     decided: tuple[str, ...] = ()
     surveys: tuple[TargetSurvey, ...] = ()
     state_lineage: str = ""
+    awaited_restores: tuple[AwaitedRestore, ...] = ()
 
 
 class AgentHost(Record):

@@ -60,7 +60,7 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
         ports = tuple(dict.fromkeys(replace(port, published=0) for port in task.ports))
         when_lost = WhenLost.EMPTY if settings.when_lost is WhenLost.RESTORE else settings.when_lost
         run = None if settings.run is None else replace(settings.run, schedule="")
-        settings = replace(settings, backup=None, when_lost=when_lost, run=run)
+        settings = replace(settings, backup=None, restores_missing=False, when_lost=when_lost, run=run)
         keys = tuple(key for key in service.compose_keys if key.name != "mac_address")
         return replace(service, task=replace(task, container=container, ports=ports), settings=settings, compose_keys=keys)
 

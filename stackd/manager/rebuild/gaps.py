@@ -7,10 +7,13 @@ from collections.abc import Iterator
 
 from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
 from stackd.api.views import rfc3339
+from stackd.base.errors import Refused
+from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.model import Service, Source
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
+from stackd.gitops.cluster_file import own_entry
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import identities
@@ -19,7 +22,7 @@ from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
 from stackd.security.sops.cluster_secrets import open_cluster_file
-from stackd.spec.cluster_file.keys import SOURCES, Entries
+from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import MountType
@@ -70,9 +73,13 @@ def _file_gaps(live: View, snapshots: Snapshots, entries: Entries, sealer: BlobS
         yield _gap(GapKind.CLUSTER, "cluster file", "no source manages the cluster", fix)
     elif isinstance(snapshot := snapshots[source.name], SourceSnapshot) and snapshot.cluster_file is not None:
         path = f"sources.{source.name}"
-        declared = open_cluster_file(snapshot.cluster_file, identities(keys, sealer)).get(path)
-        lost = own_differences(declared or SOURCES.default, entries[path])
-        if lost := lost + (["name"] if declared is None and snapshot.stacks else []):
+        opened = open_cluster_file(snapshot.cluster_file, identities(keys, sealer))
+        try:
+            name, declared = own_entry(opened, source.location, source.ref, source.path)
+        except Refused as error:
+            yield _gap(GapKind.ENTRY, path, error.message, _EXPORT)
+            return
+        if lost := own_differences(declared, entries[path]) + (["name"] if name != source.name else []):
             yield _gap(GapKind.ENTRY, path, f"the cluster file lacks its {', '.join(lost)}", _EXPORT)
 
 
@@ -150,12 +157,15 @@ def _data_gap(live: View, trial: RebuildTrial, copy: Volume) -> GapView | None:
         return _gap(GapKind.DATA, copy.name, "it has no backup, so its data would be lost", fix)
     if copy.backup.target not in targets:
         return _gap(GapKind.DATA, copy.name, f"its backup is in {copy.backup.target}, which the cluster file lacks", _EXPORT)
-    restoring = [one.backup for one in settings if one.backup]
+    restoring = [one.backup for one in settings if one.backup and one.restores_missing]
     if not restoring:
         fix = "add `x-stackd: {volumes: {when_missing: restore}}` to its service, beside `backup`"
         return _gap(GapKind.DATA, copy.name, "its backup would have to be restored by hand", fix)
     if all(one.to not in ("", copy.backup.target) for one in restoring):
         why = f"its last backup is in {copy.backup.target}, but it would be restored from {restoring[0].to}"
+        return _gap(GapKind.DATA, copy.name, why, f"run `stackd volume backup {copy.name}`")
+    if copy.backup.at < data_history(live).tagged_since:
+        why = "its last backup is from before the upgrade, and doesn't name its source"
         return _gap(GapKind.DATA, copy.name, why, f"run `stackd volume backup {copy.name}`")
     if sum(_has_data(live, one) for one in live.copies_of(copy.name)) > 1:
         why = "it has different data on several nodes, so a person would have to choose the snapshots"

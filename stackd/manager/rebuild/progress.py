@@ -6,12 +6,16 @@ from collections.abc import Iterator, Sequence
 
 from stackd.api.control.cluster_file import AwaitedNodeView, RebuildProgressView
 from stackd.api.views import ACT, ProblemView, WarningView
+from stackd.engine.outcome.causes import awaited_services
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.schedule.data_gate import VOLUME_UNCHECKED
+from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import service_health
+from stackd.engine.slots.slots import is_live
 from stackd.engine.state.declared_entries import unbound_nodes
-from stackd.engine.state.model import Service, Source
+from stackd.engine.state.model import Service, Source, Task
+from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.manager.views.cluster_file import UNBOUND
@@ -26,7 +30,8 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
     unfinished = [service for service, one in health.items() if not one.converged]
     expected = [one for one in view.sources.values() if _expects_commit(view, one, is_blocked=bool(unfinished))]
     nodes = tuple(AwaitedNodeView(entry=one.name, role=one.role) for one in unbound_nodes(view))
-    is_crashing = any(task.failures >= FAILURES_AWAITED for one in unfinished for task in view.tasks_of_service(one.id))
+    tasks = (task for one in unfinished for task in view.tasks_of_service(one.id) if is_live(task))
+    is_stuck = any(task.failures >= FAILURES_AWAITED or _is_unplaceable(view, task) for task in tasks)
     return RebuildProgressView(
         lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
         | {
@@ -34,7 +39,7 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
             for service, one in health.items()
         },
         is_busy=bool(expected) or any(_is_under_way(view, one) for one in unfinished),
-        has_failed=any(one.error for one in view.source_statuses.values()) or is_crashing or bool(unfinished and not nodes),
+        has_failed=any(one.error for one in view.source_statuses.values()) or is_stuck or bool(unfinished and not nodes),
         stacks=tuple(sorted(one.name for one in view.stacks.values())),
         nodes=nodes,
         steps=tuple(_steps(view, problems)),
@@ -53,19 +58,20 @@ def _expects_commit(view: View, source: Source, *, is_blocked: bool) -> bool:
     return upstream is not None and upstream.state in passing and not (status.seen or status.error)
 
 
+def _is_unplaceable(view: View, task: Task) -> bool:
+    status = view.status_of(task.id)
+    return status.state is TaskState.PENDING and status.reason not in ("", NODE_AWAITED, VOLUME_UNCHECKED)
+
+
 def _is_under_way(view: View, service: Service) -> bool:
-    """Return True if a task of the service is starting, doing a job, or waiting for its data to be restored."""
-    for task in (one for one in view.tasks_of_service(service.id) if one.desired <= TaskState.COMPLETE):
-        status = view.status_of(task.id)
-        if not task.node_id and status.reason in ("", VOLUME_UNCHECKED):
-            return True
-        is_due = task.desired >= TaskState.RUNNING or task.failures > 0
-        is_working = status.state < TaskState.RUNNING or (
-            status.state is TaskState.RUNNING and bool(task.iteration or task.failures)
-        )
-        if task.node_id and is_due and is_working and task.failures < FAILURES_AWAITED:
-            return True
-    return False
+    """Return True if a service gets further by itself: it is starting or being monitored, or its data is being restored."""
+    tasks = [task for task in view.tasks_of_service(service.id) if is_live(task)]
+    reasons = {view.status_of(task.id).reason for task in tasks if view.status_of(task.id).state is TaskState.PENDING}
+    if outcome_of(view, service).state not in (OutcomeState.ROLLING, OutcomeState.WAITING) or reasons - {"", VOLUME_UNCHECKED}:
+        return False
+    awaited = awaited_services(view, service).values()
+    is_next = all(one is not None and outcome_of(view, one).state is OutcomeState.CONVERGED for one in awaited)
+    return is_next and all(task.failures < FAILURES_AWAITED for task in tasks)
 
 
 def _steps(view: View, problems: Sequence[ProblemView]) -> Iterator[WarningView]:

@@ -19,10 +19,6 @@ from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
-from stackd.engine.schedule.data_gate import (
-    VOLUME_UNCHECKED,
-    VOLUME_UNDECIDED,
-)
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
@@ -31,6 +27,7 @@ from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import SYSTEM, NodeState, WaitReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
@@ -313,8 +310,8 @@ def _updated_at(view: View, service: Service) -> Instant:
 
 def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     code = view.status_of(task.id).reason
-    if code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED):
-        return ""  # no other node would help, and the reason has the commands
+    if code in EXCUSED:
+        return ""  # no other node would help, and the reason or the missing node's problem has the commands
     all_nodes = f"run `stackd why {service.name}` to compare the nodes"
     if change := change_for(view, service, task):
         instead = _INSTEAD.get(code, "add a node")

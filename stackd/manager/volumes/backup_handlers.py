@@ -17,11 +17,10 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.rpc.scope import Targets
 from stackd.api.views import rfc3339
-from stackd.backup.repository import Repository, check_repository
+from stackd.backup.repository import Repository
 from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.base.records import encode
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
@@ -36,14 +35,14 @@ from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
 from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, target_warnings
-from stackd.manager.volumes.backups import VolumeBackups, sealing_label, snapshot_label
+from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import latest_snapshot, own_snapshots
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
 from stackd.manager.volumes.surveys import TargetSurveyor
+from stackd.manager.volumes.targets import seal_target
 from stackd.manager.volumes.views import backup_view
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 _VOLUME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
 
 
@@ -79,18 +78,8 @@ class BackupHandlers:
         """Register a restic repository as a destination for backups. Raises StackdError with backup.* if a node cannot reach it
         or the password is wrong.
         """
-        if not _NAME.fullmatch(request.name):
-            hint = "use letters, digits, - _ and ."
-            raise Refused("backup.target.name", f'invalid backup target name "{request.name}"', hint=hint)
-        check_repository(request.repository)
+        target = seal_target(request.name, request.repository, self._sealer, self._view.now)
         await self._open(request.repository)
-        target = BackupTarget(
-            name=request.name,
-            location=request.repository.location,
-            sealed=self._sealer.seal_blob(encode(request.repository), sealing_label(request.name)),
-            created_at=self._view.now,
-            parts=request.repository.parts,
-        )
         await self._command(SetBackupTarget(name=request.name, target=target, principal=caller.principal))
         with suppress(Unavailable):  # it is listed again before any new volume starts
             await self._surveyor.survey(target)

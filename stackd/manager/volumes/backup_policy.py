@@ -140,7 +140,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 def _new_volume_warnings(view: View, service: Service, volumes: tuple[str, ...], target: str) -> Iterator[WarningView]:
     survey = survey_of(view, target)
-    for name in volumes if survey is not None else ():
+    for name in volumes if survey is not None and not service.settings.restores_missing else ():
         is_unchecked = all(lacks_first_backup(view, copy) for copy in view.copies_of(name) if copy.holders)
         if foreign := awaited_backup(view, ScheduledVolume(name, service, target)):
             yield _foreign_warning(view, foreign, target, f"{service.name} won't start before you choose its data")

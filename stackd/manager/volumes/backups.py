@@ -17,7 +17,6 @@ from stackd.backup.repository import Repository
 from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
-from stackd.base.records import decoder
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
 from stackd.engine.state.data_history import (
@@ -43,8 +42,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import own_snapshots, snapshot_tags
-
-_read_repository = decoder(Repository)
+from stackd.manager.volumes.targets import unseal_target
 
 _NAME_TAKEN = "backup.volume.exists"
 
@@ -58,13 +56,6 @@ class Opener(Protocol):
     """Interface to the cluster key for decrypting a backup target's settings."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
-
-
-def sealing_label(target: str) -> BlobDigest:
-    """Return the label that a backup target's encryption is bound to, so that it cannot be decrypted as another target or as a
-    stack secret.
-    """
-    return BlobDigest(f"backup target {target}")
 
 
 class VolumeBackups:
@@ -131,8 +122,7 @@ class VolumeBackups:
 
     def unseal(self, target: BackupTarget) -> Repository:
         """Decrypt a backup target's repository settings. Raises StackdError("security.seal.broken")."""
-        opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, sealing_label(target.name)))
-        return opened
+        return unseal_target(target, self._keys.open_blob)
 
     async def back_up(
         self,

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from stackd.api.views import rfc3339
 from stackd.backup.histories import History, UntaggedSpan, newest_of_each_history
-from stackd.backup.snapshots import GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX, Snapshot, restorable_snapshots
+from stackd.backup.snapshots import GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX, SOURCE_TAG_PREFIX, Snapshot, restorable_snapshots
 from stackd.base.errors import Refused
 from stackd.engine.state.data_history import (
     data_history,
@@ -17,6 +17,7 @@ from stackd.engine.state.data_identity import (
     DataIdentity,
     ForeignBackup,
 )
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
@@ -57,7 +58,11 @@ def snapshot_tags(view: View, copy: Volume, *, is_counted: bool = True) -> tuple
     """Return the tags that give a new snapshot the identity of a copy. The snapshot of a move isn't counted as a backup."""
     identity = identity_of(copy)
     number = [f"{NUMBER_TAG_PREFIX}{identity.backups + 1}"] if is_counted and copy.identity is not None else []
-    return (*history_of(view, copy).tags, f"{GENERATION_TAG_PREFIX}{identity.generation}", *number)
+    users = sorted(
+        filter(None, (view.service_named(one.service) for one in copy.holders)), key=lambda one: not one.settings.backup
+    )
+    source = f"{SOURCE_TAG_PREFIX}{source_of(view, users[0].stack) if users else copy.left_by}"
+    return (*history_of(view, copy).tags, f"{GENERATION_TAG_PREFIX}{identity.generation}", *number, source)
 
 
 def recorded_snapshot(copy: Volume, snapshots: Sequence[Snapshot]) -> Snapshot | None:

@@ -12,7 +12,6 @@ from stackd.base.records import decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.values import BackupTarget
 from stackd.manager.core.interfaces import SecretSealer
-from stackd.manager.volumes.backups import sealing_label
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 _read_repository = decoder(Repository)
@@ -31,3 +30,10 @@ def unseal_target(target: BackupTarget, open_blob: Callable[[bytes, BlobDigest],
     """Decrypt a target's repository settings. Raises StackdError("security.seal.broken")."""
     opened: Repository = _read_repository.decode(open_blob(target.sealed, sealing_label(target.name)))
     return opened
+
+
+def sealing_label(target: str) -> BlobDigest:
+    """Return the label that a backup target's encryption is bound to, so that it cannot be decrypted as another target or as a
+    stack secret.
+    """
+    return BlobDigest(f"backup target {target}")

@@ -1,8 +1,8 @@
-"""Warns about start-first updates where two tasks would write to the same volume. These always run as stop-first."""
+"""Checks the settings that concern a service's data: start-first updates on one volume, and automatic restores."""
 
 from __future__ import annotations
 
-from stackd.spec.deploy import mode_of, settings_of
+from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.mounts import is_node_local
 from stackd.spec.path_problems import PathProblems
@@ -11,12 +11,32 @@ from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 
 def check_volumes(document: StackDocument, problems: PathProblems) -> None:
     for service in document.services.values():
+        _check_restore(document, service, problems)
         if mode_of(service) is not ServiceMode.REPLICATED or settings_of(service).update.order is not UpdateOrder.START_FIRST:
             continue
         if name := _node_local_volume(document, service):
             path = f"{service.path}.deploy.update_config.order"
             message = f'{path}: start-first is ignored, because the old and new task would both write to the volume "{name}"'
             problems.warning("spec.update.volume", message, path, "use order: stop-first, or remove the key")
+
+
+def _check_restore(document: StackDocument, service: ServiceDocument, problems: PathProblems) -> None:
+    """Refuse `when_missing: restore` where it can't work. As a default of the stack, it passes over services without data."""
+    backup, volume = service.extension.backup, _node_local_volume(document, service)
+    if service.extension.when_missing != "restore":
+        return
+    if backup is None:
+        others = (one for one in document.services.values() if one.extension.backup and one.extension.when_missing == "restore")
+        if not volume or any(mount.value.source == volume for one in others for mount in one.volumes):
+            return
+        why, hint = "needs `backup`", "add x-stackd.backup, or set `when_missing: empty` on this service"
+    elif backup.before:
+        why, hint = "cannot start on a backup with `before`, whose dump must be loaded", "replace `before` with `hold: pause`"
+    elif mode_of(service) in GLOBAL_MODES:
+        why, hint = "cannot choose among the copies of a global service", "restore each copy with `stackd volume restore`"
+    else:
+        return
+    problems.error("spec.backup.restore", f"{service.path}: `when_missing: restore` {why}", f"{service.path}.x-stackd", hint)
 
 
 def _node_local_volume(document: StackDocument, service: ServiceDocument) -> str:

@@ -466,6 +466,12 @@ SOURCES = _group(
     ),
     Key("hook_secret", Kind.PASSWORD, "File with the webhook secret.", "--hook-secret-file", "FILE", field="hook"),
     Key("ca", Kind.TEXT, "CA certificate (PEM) of a git server that uses a private CA.", "--ca", "FILE", field="authority"),
+    Key(
+        "manages_cluster",
+        Kind.BOOLEAN,
+        "Apply the repository's .stackd-cluster.yaml. Commits then need an admin's approval, or --signers.",
+        "--manage-cluster/--no-manage-cluster",
+    ),
 )
 
 ENVIRONMENTS = _group(

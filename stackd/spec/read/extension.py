@@ -54,6 +54,7 @@ def check_object_extension(value: Value) -> None:
 
 
 def _common(fields: Fields) -> Extension:
+    volumes = fields.read("volumes", lambda field: field.fields(keys.VOLUMES_EXTENSION), Fields({}))
     return Extension(
         executor=fields.read("executor", lambda field: field.choice(EXECUTORS), ""),
         fence=fields.read("fence", Value.boolean, None),
@@ -61,12 +62,9 @@ def _common(fields: Fields) -> Extension:
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),
         docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),
-        when_lost=fields.read("volumes", _when_lost, ""),
+        when_lost=volumes.read("when_lost", lambda field: field.choice(tuple(WhenLost)), ""),
+        when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),
     )
-
-
-def _when_lost(value: Value) -> str:
-    return value.fields(keys.VOLUMES_EXTENSION).read("when_lost", lambda field: field.choice(tuple(WhenLost)), "")
 
 
 def _update(value: Value) -> tuple[Duration | None, CanaryDocument | None]:

@@ -173,7 +173,7 @@ ROUTE = _keys(
 
 FORWARD_AUTH = _keys("url headers sign_in")
 
-VOLUMES_EXTENSION = _keys("when_lost")
+VOLUMES_EXTENSION = _keys("when_lost when_missing")
 
 RUN = _keys("schedule time_zone timeout")
 

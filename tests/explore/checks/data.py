@@ -23,9 +23,18 @@ class Data(Check):
             self.require(is_own or CONSISTENT_TAG not in gone.snapshot.tags, "expired another history", gone.snapshot)
         status = await self.world.call(STATUS, Empty())
         self.require(self.run.running("web") or status.health != "healthy", "healthy without a database")
+        steps = [step.name for step in self.run.steps]
+        if self.run.shape.is_declared and "export" in steps and set(steps) <= _NEED_NO_PERSON:
+            self.require(self.run.serving(), "not back without a person", *(one.why for one in status.problems))
+            for command in (one for one in self.run.commands[-1:] if one.arguments[:2] == ("cluster", "init")):
+                self.require(command.exit_code == 0, "the rebuild reports a failure", command.output)
         if {step.name for step in self.run.steps}.isdisjoint(_DISASTERS):
             disputes = [one.what for one in status.problems if one.code == "volume.disputed"]
             self.require(not disputes, "disputed without a cause", *disputes)
 
 
+_NEED_NO_PERSON = {
+    *("install", "add-target", "back-up", "export", "edit-cluster-file", "good", "correct", "new-leader"),
+    *("rebuild-from-git", "rebuild-failing-over"),
+}
 _DISASTERS = ("lose-disk", "reset-disk", "restore-cluster", "rebuild-on-disks")

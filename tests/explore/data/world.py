@@ -4,19 +4,25 @@ import asyncio
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 from itertools import count
+from types import SimpleNamespace
 from unittest import mock
 
+from stackd.api.cluster import JOIN_TOKEN, JoinTokenResponse
+from stackd.api.node import LOCAL_NODE
+from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.ids import new_id
 from stackd.daemon.recovery import restore_entry
 from stackd.engine.state.store import Store
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.raft.ensemble import Ensemble
 from stackd.simulation.cluster import PACE
 from stackd.simulation.host import MemoryTaskStates
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.simulated import SimulatedWorld
+from tests.support.builders.managed_cluster import RECOVERY_KEY
 
 VOLUME = "app_data"
 
@@ -33,6 +39,7 @@ class DataWorld(SimulatedWorld):
         self.target = MemoryTarget()
         self.written, self.permitted = (), []
         self.saved_log, self.saved_disks = None, []
+        self.cluster_files = self._git.cluster_files
         self._log = {}
 
     @asynccontextmanager
@@ -40,6 +47,10 @@ class DataWorld(SimulatedWorld):
         with ExitStack() as patches:
             for name, value in self.target.replacements().items():
                 patches.enter_context(mock.patch(name, value))
+            patches.enter_context(mock.patch("stackd.cli.commands.cluster.rebuild._read", self._git.cluster_snapshot))
+            patches.enter_context(
+                mock.patch("stackd.cli.commands.cluster.rebuild.read_recovery_key", return_value=RECOVERY_KEY)
+            )
             async with super().running():
                 self._tasks.append(self._group.create_task(self._write_rows()))
                 yield self
@@ -54,7 +65,12 @@ class DataWorld(SimulatedWorld):
         writer.store.apply = keep_entry
         backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
         own = VolumeBackupScheduler(writer, backups, clock).controller, TargetSurveyor(writer, backups).controller
-        return (*super()._wire_manager(writer, clock), *own)
+        return (*super()._wire_manager(writer, clock), *own, MissingVolumeRestorer(writer, backups).controller)
+
+    async def call(self, method, request):
+        """Also answer what `cluster init` asks about membership, which the simulator doesn't have."""
+        answers = {LOCAL_NODE: SimpleNamespace(state="manager"), JOIN_TOKEN: JoinTokenResponse(token="", addresses=())}
+        return answers.get(method) or await super().call(method, request)
 
     def disk(self, node):
         return self._hosts[node].volumes
@@ -88,6 +104,10 @@ class DataWorld(SimulatedWorld):
             node.host.volumes = node.host.volumes if keeps_disks else {}
         self.saved_log, self.saved_disks = None, []
         await self._replace_manager([])
+        if self._shape.is_declared:  # its stack file asks for the latest backup
+            self.permitted.append(
+                [one.rows for one in self.target.stored.values() if CONSISTENT_TAG in one.snapshot.tags][-1].__eq__
+            )
 
     async def _replace_manager(self, entries):
         killed, manager = self._killed, self._manager

@@ -180,7 +180,7 @@ def test_three_hosts_come_back_with_every_row_and_what_is_left_out_is_predicted(
         assert not new[0].services()
 
     with shop.new_hosts(3) as new:
-        shop.join_others(shop.rebuild(*first, "--ref", without_label).out)
+        shop.join_others(shop.rebuild(*first, "--ref", without_label, code=5).out)
         shop.rebuild(*first, "--ref", without_label, code=5)
         assert {name for name in ("shop_queue", *NEED_DATABASE) if not new[0].running_tasks(name)} == NEED_DATABASE
 
@@ -230,6 +230,7 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
         site.key.write_text(RECOVERY_KEY)
         done = site.rebuild("--node", "east")
         assert commit in done.err
+        assert {one.name: one.state for one in cluster[0].status().sources} == {"cluster": "converged", "ops": "rolling"}
         site.join_others(done.out)
         assert cluster.eventually(lambda: cluster[0].running_tasks("app_web"), "it runs")[0].node == cluster[1].name
         site.run("plan", "--rebuild", "--exit-code")

@@ -33,7 +33,7 @@ from stackd.cli.render.formats import document
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.urls import fetch_urls, url_lines
 from stackd.engine.state.values import Role
-from stackd.gitops.cluster_file import DEFAULT_NAME, OWN_KEYS, own_entries, source_fields
+from stackd.gitops.cluster_file import OWN_KEYS, own_entry, source_fields
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.remote import validate_remote
@@ -60,7 +60,7 @@ def prepare_rebuild(git: str, options: dict[str, Any], age_key: str | None, entr
     identity = read_recovery_key(age_key) if age_key else ""
     where = {name: options.get(name, "") for name in ("ref", "path", "signers")}
     location = GitLocation(url=validate_remote(git, allow_local=True).url, allow_local=True, manages_cluster=True, **where)
-    snapshot = asyncio.run(_read(location, options.get("credentials", NO_CREDENTIALS)))
+    snapshot = _read(location, options.get("credentials", NO_CREDENTIALS))
     if snapshot.cluster_file is None:
         raise SpecErrors(snapshot.problems[:1] if snapshot.problems[0].code == "cluster.file.missing" else snapshot.problems)
     entries = open_cluster_file(snapshot.cluster_file, [identity] if identity else [])
@@ -97,24 +97,18 @@ def run_rebuild(invocation: Invocation, init: InitRequest, rebuild: Rebuild, tim
         raise RolloutFailed("rollout.failed", "not everything has come back", hint="run `stackd status` for the causes")
 
 
-async def _read(location: GitLocation, credentials: Credentials) -> SourceSnapshot:
-    with tempfile.TemporaryDirectory(prefix="stackd-") as home:
+def _read(location: GitLocation, credentials: Credentials) -> SourceSnapshot:
+    with tempfile.TemporaryDirectory(prefix="stackd-") as home, asyncio.Runner() as runner:
         source = GitSource(location, home=Path(home), environment={}, credentials=credentials)
         try:
-            return await source.snapshot()
+            return runner.run(source.snapshot())
         finally:
-            await source.close()
+            runner.run(source.close())
 
 
 def _own_source(entries: Entries, location: GitLocation, options: dict[str, Any]) -> PutSourceRequest:
     """Return the managing source: its entry in the file, if it has one, with the typed options on top."""
-    found = own_entries(entries, location.url, location.path)
-    if len(found) > 1:
-        typed = location.ref, options.get("environment", "")
-        hint = f"pass the --ref and --environment of one of: {', '.join(found)}"
-        if len(found := {name: one for name, one in found.items() if (one["ref"], one["environment"]) == typed}) != 1:
-            raise Refused("cluster.file.source", "several sources read the directory of the cluster file", hint=hint)
-    name, entry = next(iter(found.items()), (DEFAULT_NAME, SOURCE_KEYS.default))
+    name, entry = own_entry(entries, location.url, location.ref, location.path)
     fields = source_fields(SOURCE_KEYS.default | {key: entry[key] for key in OWN_KEYS})
     login, hook = options.get("credentials", NO_CREDENTIALS), fields["credentials"].hook
     fields |= options | {"credentials": replace(login, hook=login.hook or hook)}

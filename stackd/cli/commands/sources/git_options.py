@@ -35,11 +35,7 @@ _OPTIONS = (
     key_option(SOURCES["on_failure"]),
     key_option(SOURCES["hook_secret"]),
     key_option(SOURCES["ca"], "authority"),
-    click.option(
-        "--manage-cluster/--no-manage-cluster",
-        default=None,
-        help="Apply the repository's .stackd-cluster.yaml. Commits then need an admin's approval, or --signers.",
-    ),
+    key_option(SOURCES["manages_cluster"], default=None),
 )
 
 _NAMES = (

@@ -48,6 +48,7 @@ def configure_cluster(
         with _blamed_on(path):
             apply(cast("Input", command))
     _declare(draft, nodes=nodes)
+    dirty.capacity_changed = True  # pending tasks may wait for other nodes now
     _declare(draft, owned=fingerprints(draft, changes.owned))
 
 
@@ -71,6 +72,7 @@ def bind_node(draft: Draft, dirty: Dirty, given: BindNode) -> Applied:
     entry = replace(entries.get(given.name) or DeclaredNode(name=given.name, labels=node.labels), node_id=given.id)
     _set_labels(draft, dirty, entry, given.principal)
     _declare(draft, nodes=tuple((entries | {given.name: entry}).values()))
+    dirty.capacity_changed = True
     draft.event("node.bound", given.name, f"entry of the cluster file bound to node {given.id}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

@@ -12,6 +12,7 @@ from stackd.engine.admit.data_inputs import (
     ReportCopies,
     ReportDuplicates,
     ReportFork,
+    ReportMissingVolume,
     ReportSurvey,
 )
 from stackd.engine.admit.inputs import Applied
@@ -52,6 +53,8 @@ def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
             _record_copies(draft, given)
         case ReportSurvey():
             _record_survey(draft, given.survey)
+        case ReportMissingVolume():
+            _record_missing_volume(draft, given)
         case ReportFork():
             _record_fork(draft, given)
         case ReportDuplicates():
@@ -132,6 +135,14 @@ def _record_survey(draft: Draft, survey: TargetSurvey) -> None:
             pause_backups(draft, name, PauseReason.FOREIGN)
 
 
+def _record_missing_volume(draft: Draft, given: ReportMissingVolume) -> None:
+    answered = (
+        replace(one, error=given.error, absent_at=given.absent_at) if one.volume == given.name else one
+        for one in data_history(draft).awaited_restores
+    )
+    update_data_history(draft, awaited_restores=tuple(answered))
+
+
 def _record_fork(draft: Draft, given: ReportFork) -> None:
     copy = copy_on(draft, given.name, given.node_id)
     if not given.name:
@@ -161,6 +172,7 @@ def _record_cluster_restore(draft: Draft) -> None:
         awaited=tuple(sorted(node.id for node in draft.nodes.values())),
         decided=(),
         surveys=(),
+        awaited_restores=(),
     )
     for copy in list(draft.volumes.values()):
         since = copy.since or draft.now  # its first task has probably started since

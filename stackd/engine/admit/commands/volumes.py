@@ -28,6 +28,7 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
@@ -68,7 +69,7 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
 
 def _waits_for_decision(view: View, name: str) -> bool:
     """Return True if a new volume can't start because its data may be in another cluster's backup, or on a silent node."""
-    if any(one.name == name and awaited_backup(view, one) for one in undecided_volumes(view)):
+    if is_missing(view, name) or any(one.name == name and awaited_backup(view, one) for one in undecided_volumes(view)):
         return True
     is_foreign = any(foreign_backup(view, name, survey.target) for survey in data_history(view).surveys)
     return all(map(is_stale, view.copies_of(name))) and (is_foreign or bool(unreported_nodes(view, name)))

@@ -142,8 +142,7 @@ def _applied(state: Store, source: str, commit: str, file: ClusterFile, stage: S
 
 
 def _check_result(view: View, file: ClusterFile, dropped: Entries) -> None:
-    """Raise SpecErrors if the file leaves a setting that names something that doesn't exist, or if a stack could read a secret.
-    """
+    """Raise SpecErrors if a setting is left without what it names, or if a stack could read a secret."""
     cluster = view.cluster
     assert cluster is not None
     stored = stored_entries(view)

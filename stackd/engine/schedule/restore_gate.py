@@ -1,0 +1,57 @@
+"""Holds back a placed task until its missing volumes are restored on its node (`when_missing: restore`)."""
+
+from __future__ import annotations
+
+from stackd.base.ids import NodeId
+from stackd.engine.schedule.placement import PlacementFailure, Placements
+from stackd.engine.slots.slots import node_matches
+from stackd.engine.state.data_history import data_history, update_data_history
+from stackd.engine.state.data_identity import AwaitedRestore
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.missing_volumes import awaited_restore, restoring_service
+from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
+from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import node_argument
+
+
+def hold_for_restores(draft: Draft, missing: tuple[str, ...], placements: Placements) -> None:
+    """Ask for the `missing` volumes on the node that a task would get, and take the placements back.
+
+    A restore stays on its node while that is usable, so that a change of load doesn't start the download again.
+    """
+    if not (missing and placements.assigned):
+        return
+    known = {name: one for name in missing if (one := awaited_restore(draft, name)) is not None}
+    nodes = (*(one.node_id for one in known.values()), *placements.assigned.values())
+    node_id = next((one for one in nodes if all(_suits(draft, name, one) for name in missing)), None)
+    if node_id is None:
+        failure = PlacementFailure(VOLUME_UNDECIDED, f"volume {missing[0]} is first restored for another service", False)
+    else:
+        group = tuple(sorted({*missing, *(name for one in known.values() for name in one.group)}))
+        kept = {name: one for name, one in known.items() if one.node_id == node_id}
+        wanted = {name: kept.get(name) or AwaitedRestore(volume=name, node_id=node_id, group=group) for name in missing}
+        others = {one.volume: one for one in data_history(draft).awaited_restores if restoring_service(draft, one.volume)}
+        update_data_history(draft, awaited_restores=tuple((others | wanted).values()))
+        failure = _describe(draft, max(wanted.values(), key=lambda one: one.error))
+    placements.unplaced |= dict.fromkeys(placements.assigned, failure)
+    placements.assigned.clear()
+
+
+def _suits(view: View, volume: str, node_id: NodeId) -> bool:
+    node, status, service = view.nodes.get(node_id), view.node_statuses.get(node_id), restoring_service(view, volume)
+    if node is None or status is None or service is None or (row := view.specs.get(service.spec)) is None:
+        return False
+    return (
+        node.availability is Availability.ACTIVE
+        and status.state is not NodeState.DOWN
+        and node_matches(view, row.spec, node_id)
+    )
+
+
+def _describe(view: View, restore: AwaitedRestore) -> PlacementFailure:
+    name, node = restore.volume, node_argument(view, restore.node_id)
+    if not restore.error:
+        return PlacementFailure(VOLUME_UNCHECKED, f"restoring volume {name} on {node}, if it has a backup", lacks_room=False)
+    choices = f"choose its data: `stackd volume restore {name} --to {node}`, or start empty: `stackd volume release {name}`"
+    return PlacementFailure(VOLUME_UNDECIDED, f"cannot restore volume {name}: {restore.error}; {choices}", lacks_room=False)

@@ -1,0 +1,106 @@
+"""Restores the volumes that tasks wait for (`when_missing: restore`). An error never allows an empty start."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+
+from stackd.backup.histories import without_continued_histories
+from stackd.backup.snapshots import Snapshot
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.engine.admit.data_inputs import ReportMissingVolume
+from stackd.engine.state.data_identity import AwaitedRestore
+from stackd.engine.state.missing_volumes import open_restores, restoring_service
+from stackd.engine.state.model import Cluster, Service
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import SYSTEM, BackupTarget, UserRole
+from stackd.engine.state.view import View
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.histories import latest_snapshot
+from stackd.manager.volumes.surveys import LIST_TIMEOUT_SECONDS
+from stackd.util.retry import Backoff
+
+POLL_INTERVAL_SECONDS = 20.0
+MAX_RETRY_SECONDS = 120.0
+MAX_CONCURRENT_RESTORES = 4
+
+
+class MissingVolumeRestorer:
+    """Runs each restore that the scheduler has asked for, until it succeeds or is no longer wanted."""
+
+    def __init__(self, writer: Writer, backups: VolumeBackups) -> None:
+        self._writer = writer
+        self._backups = backups
+        self._turns = asyncio.Semaphore(MAX_CONCURRENT_RESTORES)
+        self.controller = Controller("missing-volumes", self._reconcile, (Cluster, Service, Volume), POLL_INTERVAL_SECONDS)
+
+    async def _reconcile(self) -> None:
+        wanted = {self._job_key(one): one for one in open_restores(self._writer.view)}
+        for key in self.controller.jobs.keys() - wanted.keys():
+            self.controller.jobs[key].cancel()
+        for key, restore in wanted.items():
+            self.controller.start_job(key, partial(self._keep_trying, restore))
+
+    def _job_key(self, restore: AwaitedRestore) -> str:
+        """Name a restore with the time at which its target was set, so that a corrected target is tried at once."""
+        changed_at = 0
+        with suppress(StackdError):  # the job reports it
+            changed_at = self._target(restoring_service(self._writer.view, restore.volume)).created_at
+        return f"{restore.volume}@{restore.node_id}/{changed_at}"
+
+    def _target(self, service: Service | None) -> BackupTarget:
+        return self._backups.target(service.settings.backup.to if service and service.settings.backup else "")
+
+    async def _keep_trying(self, restore: AwaitedRestore) -> None:
+        backoff = Backoff(1.0, MAX_RETRY_SECONDS)
+        while (service := restoring_service(self._writer.view, restore.volume)) is not None:
+            try:
+                async with self._turns:
+                    await self._restore(restore, service)
+            except Unavailable:
+                pass  # the node is reconnecting; if it stays away, the scheduler chooses another
+            except StackdError as error:
+                await self._writer.execute(ReportMissingVolume(name=restore.volume, error=error.message or error.code))
+            await asyncio.sleep(backoff.next_delay())
+
+    async def _restore(self, restore: AwaitedRestore, service: Service) -> None:
+        target = self._target(service)
+        try:
+            async with asyncio.timeout(LIST_TIMEOUT_SECONDS):
+                found = {name: await self._backups.snapshots(target, name, restore.node_id) for name in restore.group}
+        except TimeoutError:
+            raise StackdError(
+                "backup.repository.failed", f"{target.name} didn't answer in {LIST_TIMEOUT_SECONDS:.0f} s"
+            ) from None
+        if own := found[restore.volume]:
+            snapshot = choose_snapshot(self._writer.view, service, restore.volume, own)
+            async with aclosing(self._backups.restore(restore.volume, snapshot, target, restore.node_id, SYSTEM)) as steps:
+                async for _ in steps:
+                    pass
+        elif others := [name for name, snapshots in found.items() if snapshots]:
+            raise Refused("backup.snapshot.unknown", f"{target.name} has no snapshot of it, but has one of {others[0]}")
+        else:
+            await self._writer.execute(ReportMissingVolume(name=restore.volume, absent_at=service.updated_at))
+
+
+def choose_snapshot(view: View, service: Service, volume: str, snapshots: Sequence[Snapshot]) -> Snapshot:
+    """Return the snapshot that a service may start on unattended. Raises Refused if a person has to choose."""
+    snapshot = latest_snapshot(view, volume, None, without_continued_histories(snapshots))
+    assert snapshot is not None
+    source = source_of(view, service.stack)
+    limits = (user.limit for user in view.users.values() if user.limit is not None and user.role is not UserRole.VIEWER)
+    if (not source or service.override) and any(limit.covers(service.stack) for limit in limits):
+        why = "a limited user may have named this volume, so an admin has to restore it"
+    elif snapshot.source != source:
+        owner = {None: "an earlier release", "": "a stack that was deployed by hand"}.get(snapshot.source)
+        why = f"its snapshot {snapshot.id} comes from {owner or f'the source {snapshot.source}'}, so an admin has to restore it"
+    elif snapshot.dump is not None:
+        why = f"its snapshot {snapshot.id} has a dump that must be loaded, and its other files may be inconsistent"
+    else:
+        return snapshot
+    raise Refused("backup.history.foreign", why)

@@ -1,0 +1,53 @@
+"""`when_missing: restore` on a rebuilt cluster, when the answer of the target isn't a plain snapshot."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from tests.explore.run import Step
+from tests.explore.search import simulation
+from tests.explore.shapes import DEADLINE_SECONDS, SHAPES
+
+
+@pytest.fixture
+def declared():
+    with simulation(SHAPES["declared"], seed=1) as (run, advance):
+        yield run, advance
+        assert not run.violations
+
+
+async def rebuild_and_wait(run):
+    """Rebuild the cluster, wait for longer than the deadline, and return the reasons that `stackd status` gives."""
+    await run.perform(Step("rebuild-from-git"))
+    await run.wait(2 * DEADLINE_SECONDS)
+    return " ".join(one.why for one in (await run.world.call(STATUS, Empty())).problems)
+
+
+def test_a_task_waits_for_an_unreachable_target_without_failing_its_deployment(declared):
+    run, advance = declared
+    run.world.target.is_reachable = False
+    assert "no route to host" in advance(rebuild_and_wait(run))
+    assert (run.running("web"), advance(run.history())[0].result, run.commands[-1].exit_code) == ([], "rolling", 5)
+    run.world.target.is_reachable = True
+    advance(run.wait(90))
+    assert (run.world.written[0], advance(run.history())[0].result) == (
+        run.world.target.stored.popitem()[1].rows[0],
+        "converged",
+    )
+
+
+@pytest.mark.parametrize(
+    ("tag", "why"),
+    [("source:other", "comes from the source other"), ("dump:", "has a dump"), ("lineage:other", "several histories")],
+)
+def test_a_doubtful_snapshot_waits_for_a_person_who_may_choose_an_empty_start(declared, tag, why):
+    run, advance = declared
+    last = next(reversed(run.world.target.stored.values()))
+    newer = replace(last.snapshot, id="newer", at=last.snapshot.at + 1, tags=(tag, *last.snapshot.tags))
+    run.world.target.stored["newer"] = last._replace(snapshot=newer)
+    assert why in advance(rebuild_and_wait(run))
+    assert not run.running("web")
+    advance(run.perform(Step("release")))
+    advance(run.wait(10))
+    assert run.serving()
