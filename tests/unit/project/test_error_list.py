@@ -71,15 +71,20 @@ def _fields(node: ast.ClassDef) -> list[str]:
     return [part.target.id for part in node.body if isinstance(part, ast.AnnAssign) and isinstance(part.target, ast.Name)]
 
 
+def _constants(module: Module) -> dict[str, ast.expr]:
+    assignments = (node for node in module.tree.body if isinstance(node, ast.Assign))
+    return {target.id: node.value for node in assignments for target in node.targets if isinstance(target, ast.Name)}
+
+
+def _imported_constants(module: Module) -> Iterator[tuple[str, ast.expr]]:
+    for node in (one for one in module.tree.body if isinstance(one, ast.ImportFrom)):
+        if other := modules().get(Path(f"{node.module.removeprefix('stackd.').replace('.', '/')}.py")):
+            yield from (item for item in _constants(other).items() if item[0] in {one.name for one in node.names})
+
+
 def codes_in(module: Module) -> Iterator[str]:
     """Yield every literal error code that the module passes or assigns as `code`."""
-    constants = {
-        target.id: node.value
-        for node in module.tree.body
-        if isinstance(node, ast.Assign)
-        for target in node.targets
-        if isinstance(target, ast.Name)
-    }
+    constants = dict(_imported_constants(module)) | _constants(module)
     for node in module.find(ast.Assign, ast.For, ast.Call):
         if isinstance(node, ast.Assign) and any(isinstance(it, ast.Name) and it.id == "code" for it in node.targets):
             yield from _literals(node.value, constants)
