@@ -19,6 +19,7 @@ from stackd.cli.core.groups import CommandEntry, SectionedGroup
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 from stackd.cli.core.output import escaped_output
+from stackd.cli.render.width import limited_to
 
 COMPLETE_VARIABLE = "_STACKD_COMPLETE"
 """Environment variable set by the scripts from `stackd completion` to request completions."""
@@ -50,6 +51,7 @@ SECTIONS = {
     "Monitor and debug": (
         CommandEntry("status", "sources.status:status", "Show the sync status and health of sources and stacks."),
         CommandEntry("ps", "services.service:list_running_tasks", "List running tasks in the cluster."),
+        CommandEntry("logs", "services.logs:logs", "Show the logs of a service, stack or task."),
         CommandEntry("why", "services.why:why", "Explain the state of a service or task."),
         CommandEntry("events", "services.events:events", "Show cluster events."),
         CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services and their tasks."),
@@ -73,6 +75,9 @@ SECTIONS = {
     "Manage the cluster": (
         CommandEntry("cluster", "cluster.cluster:cluster", "Manage the cluster."),
         CommandEntry("node", "cluster.node:node", "Manage nodes."),
+        CommandEntry("user", "cluster.user:user", "Manage the users who have remote access."),
+        CommandEntry("context", "cluster.context:context", "Manage the remote clusters that you work with."),
+        CommandEntry("whoami", "cluster.context:whoami", "Show your user, role and cluster."),
         CommandEntry("trust", "host.trust:trust", "Trust the cluster's certificates for local host names."),
     ),
     "Migrate from Docker": (
@@ -93,7 +98,6 @@ SECTIONS = {
     sections=SECTIONS,
     aliases_at={
         "info": "stackd.cli.commands.cluster.cluster:info",
-        "logs": "stackd.cli.commands.services.logs:logs",
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -109,6 +113,11 @@ def cli() -> None:
 @escaped_output()
 def run(arguments: Sequence[str], invocation: Invocation) -> int:
     """Run one command line and return its exit code. Errors are printed to stderr."""
+    with limited_to(invocation.columns):
+        return _run(arguments, invocation)
+
+
+def _run(arguments: Sequence[str], invocation: Invocation) -> int:
     color = False if invocation.environment.get("NO_COLOR") else None
     try:
         with cli.make_context("stackd", list(arguments), obj=invocation, color=color) as context:
@@ -126,7 +135,7 @@ def run(arguments: Sequence[str], invocation: Invocation) -> int:
 
 def _asks_for_json(arguments: Sequence[str]) -> bool:
     """Return True if the arguments request JSON output. Used for errors in command lines that failed to parse."""
-    return re.search(r"(^| )(-o ?|--output[ =])json( |$)", " ".join(arguments)) is not None
+    return re.search(r"(^| )(-o ?|--output[ =]|--)json( |$)", " ".join(arguments)) is not None
 
 
 def _discard_stdout() -> None:
@@ -141,4 +150,5 @@ def main() -> NoReturn:
     install_interrupt_handler()
     live = sys.stderr.isatty()
     invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live, attended=os.isatty(0) and os.isatty(1))
+    invocation.columns = os.get_terminal_size(1).columns if os.isatty(1) else 0
     run_and_exit(lambda: run(sys.argv[1:], invocation))

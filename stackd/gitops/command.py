@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import errno
 import os
-import resource
 import signal
 import subprocess
 from collections.abc import Mapping
@@ -83,6 +82,8 @@ class GitCommand:
         if file_limit_bytes is not None:
             with contextlib.suppress(ProcessLookupError):  # the process has already exited
                 # The child processes that write files start later and inherit the limit.
+                import resource  # clients import this module, and Windows has no `resource`
+
                 resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (file_limit_bytes, file_limit_bytes))
         try:
             async with asyncio.timeout(self._timeout_seconds):

@@ -193,7 +193,7 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
 def _read(real: str, display_path: str, limit: int) -> bytes:
     """Read up to `limit` bytes of a regular file. O_NONBLOCK keeps a named pipe from blocking the reader forever."""
     try:
-        descriptor = os.open(real, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        descriptor = os.open(real, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
                 raise StackdError("spec.file.missing", f'"{display_path}" is not a file', subject=display_path)

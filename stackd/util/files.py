@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 
@@ -16,7 +17,7 @@ def write_atomic(path: Path, data: bytes, *, mode: int = 0o666, durable: bool = 
     temporary = temporary or path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)  # a leftover from a crash may have a wider mode, or be a symlink
     try:
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "wb") as file:
+        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(data)
             if durable:
                 file.flush()
@@ -31,6 +32,8 @@ def write_atomic(path: Path, data: bytes, *, mode: int = 0o666, durable: bool = 
 
 def sync_directory(path: Path) -> None:
     """Flush a directory's entries to disk, so that renames and deletions in it survive a power failure. Raises OSError."""
+    if sys.platform == "win32":
+        return  # it cannot open a directory
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

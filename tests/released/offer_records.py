@@ -30,7 +30,7 @@ FILES = {
     "process/tasks/*/record": "stackd.agent.executor.task_dir:TaskRecord",
     "adopted containers": "stackd.agent.executor.docker.adoption.records:_AdoptionRecords",
     "a move from Swarm": "stackd.agent.executor.docker.adoption.swarm_migration:ServiceMigration",
-    "a context": "stackd.cli.core.contexts:Context",
+    "a context": "stackd.api.transport.contexts:Context",
 }
 """The record type of each kind of stored data."""
 
@@ -115,6 +115,7 @@ CALLED: dict[str, str] = {
     "raft.TimeoutNow": "raft.TakeOver",
     "raft.VoteRequest": "raft.AskVote",
     "raft.VoteResponse": "raft.Vote",
+    "api.Context": "cli.Context",
     "security.KeyFileContents": "security.Contents",
     "security.WrappedKey": "security.Wrapped",
     "spec.KeyPosition": "spec.Place",

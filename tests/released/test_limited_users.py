@@ -8,8 +8,8 @@ import subprocess
 import msgspec
 import pytest
 
+from stackd.api.transport.contexts import Context, encode_token
 from stackd.base.time import DAY
-from stackd.cli.core.contexts import Context, encode_token
 from stackd.daemon.clock import SystemClock
 from stackd.engine.state.values import UserRole
 from stackd.security.authority import CertificateAuthority

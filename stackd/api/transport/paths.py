@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+SYSTEM_DATA_DIR = Path("/var/lib/stackd")
 SOCKET_NAME = "stackd.sock"
 DOCKER_SOCKET_NAME = "docker.sock"
 TASK_SOCKET_NAME = "task-api/docker.sock"
@@ -18,8 +20,8 @@ def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
     env = os.environ if environment is None else environment
     if chosen := env.get("STACKD_DATA_DIR"):
         return Path(chosen)
-    if os.geteuid() == 0:
-        return Path("/var/lib/stackd")
+    if sys.platform != "win32" and os.geteuid() == 0:
+        return SYSTEM_DATA_DIR
     base = env.get("XDG_DATA_HOME") or os.path.join(env.get("HOME") or os.path.expanduser("~"), ".local", "share")
     return Path(base) / "stackd"
 

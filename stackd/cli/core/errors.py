@@ -12,6 +12,7 @@ import msgspec
 
 from stackd.api.views import API_VERSION, ProblemView
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
+from stackd.cli.render.width import wrap
 
 EXIT_CHANGES = 2
 EXIT_USAGE = 64
@@ -79,10 +80,10 @@ def format_error(error: BaseException, *, as_json: bool) -> str:
         case SpecErrors():
             return _as_json(_spec_document(error)) if as_json else _spec_text(error)
         case StackdError():
-            return _as_json(_error_document(error)) if as_json else _error_text(error)
+            return _as_json(_error_document(error)) if as_json else wrap(_error_text(error))
         case click.UsageError():
             hint = error.hint if isinstance(error, NoSuchCommand) else None
-            return _as_json(_document("cli.usage", error.format_message(), hint=hint)) if as_json else _usage_text(error)
+            return _as_json(_document("cli.usage", error.format_message(), hint=hint)) if as_json else wrap(_usage_text(error))
         case click.ClickException():
             return _as_json(_document("cli.error", error.format_message())) if as_json else f"error: {error.format_message()}"
         case _:

@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING, Protocol
 
 import click
 
-from stackd.api.transport.paths import default_data_dir, socket_path
+from stackd.api.transport.destination import TCP, Destination, choose_destination, context_names
+from stackd.api.transport.paths import SYSTEM_DATA_DIR, default_data_dir, socket_path
+from stackd.base.errors import Unavailable
 from stackd.base.time import Instant
 
 if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
     from stackd.api.transport.client import ResponseStream
     from stackd.api.transport.mtls import TlsMaterial
-    from stackd.cli.core.oidc_login import OidcSession
-
-TCP = "tcp://"
+    from stackd.api.transport.oidc_login import OidcSession
 
 
 class Daemon(Protocol):
@@ -57,7 +57,7 @@ def _now() -> Instant:
 @dataclass(slots=True)
 class Invocation:
     """Settings of one CLI run. `interactive` is True if the user can be prompted; `live` is True if lines on stderr can be
-    redrawn; `attended` is True if stdin and stdout are terminals.
+    redrawn; `attended` is True if stdin and stdout are terminals; `columns` is the width of the terminal on stdout, or 0.
     """
 
     connect: Connect = connect
@@ -69,6 +69,8 @@ class Invocation:
     context: str = ""
     output: str = "table"
     attended: bool = False
+    columns: int = 0
+    _destinations: dict[tuple[str, str], Destination] = field(default_factory=dict, init=False)
     _session: OidcSession | None = field(default=None, init=False)
 
     @contextmanager
@@ -79,6 +81,10 @@ class Invocation:
         client = self._client()
         try:
             yield client
+        except Unavailable as error:
+            if error.code == "api.no_daemon" and not self.destination.origin:
+                error.hint = self._hint_without_daemon() or error.hint
+            raise
         finally:
             client.close()
 
@@ -87,7 +93,8 @@ class Invocation:
         """Yield a client of the local daemon. Raises click.UsageError if a remote daemon is selected."""
         if not self.is_local:
             raise click.UsageError(
-                "this command only works with the local daemon: omit --context, $STACKD_CONTEXT and tcp:// addresses"
+                f"this command only works with the local daemon, but {self.destination.origin} selects a remote cluster: "
+                f"run it on the node, or add --host unix://{socket_path(default_data_dir(self.environment))}"
             )
         with self.daemon() as daemon:
             yield daemon
@@ -95,21 +102,20 @@ class Invocation:
     @property
     def is_local(self) -> bool:
         """Return True if commands are sent to the local daemon."""
-        host, context = self._destination()
-        return not context and not host.startswith(TCP)
+        return self.destination.is_local
 
     @property
     def selected_context(self) -> str:
-        """Return the value of `--context` or $STACKD_CONTEXT, which selects the credentials for a remote cluster by name, by
+        """Return the context in use, which selects the credentials for a remote cluster by name, by
         file path or as a token. Return "" if the local daemon is used.
         """
-        return self._destination()[1]
+        return self.destination.context
 
     def use_token(self, token: str) -> None:
         """Use `token`, a one-line encoding of manager addresses and client credentials, for later connections to the cluster
         instead of the credentials that `--context` selected.
         """
-        self.host, self.context = self._destination()[0], token
+        self.host, self.context = self.destination.host, token
 
     def context_file(self) -> Path | None:
         """Return the path of the remote access credentials file that `--context` or $STACKD_CONTEXT selects. Return None if the
@@ -118,38 +124,58 @@ class Invocation:
         context = self.selected_context
         if not context:
             return None
-        from stackd.cli.core.contexts import context_path, is_token
+        from stackd.api.transport.contexts import context_path, is_token
 
         return None if is_token(context) else context_path(context, self.environment)
 
     def _client(self) -> Daemon:
-        host, context = self._destination()
+        host, context, _ = self.destination
         if not context:
-            return self.connect(host or f"unix://{socket_path(default_data_dir(self.environment))}")
+            return self.connect(host)
         if host and not host.startswith(TCP):
             raise click.UsageError(f"--context requires a manager address (tcp://HOST), not {host}")
-        from stackd.cli.core.contexts import load_context
+        from stackd.api.transport.contexts import load_context
 
         found = load_context(context, self.environment)
         hosts = (host,) if host else tuple(f"{TCP}{address}" for address in found.managers)
         if found.audience:
-            from stackd.cli.core.oidc_login import OidcSession, RenewingDaemon
+            from stackd.api.transport.oidc_login import OidcSession, RenewingDaemon
 
             self._session = self._session or OidcSession(found, [one.removeprefix(TCP) for one in hosts], self.environment)
             return RenewingDaemon(self._session, lambda material: self.connect(*hosts, material=material))
         return self.connect(*hosts, material=found.material(self.now()))
 
-    def _destination(self) -> tuple[str, str]:
-        """Return the daemon address (`--host`) and the selected remote access credentials (`--context`); either may be "".
+    @property
+    def destination(self) -> Destination:
+        """Return the daemon to use. The saved context is read once, so that a running command never changes clusters."""
+        key = self.host, self.context
+        if key not in self._destinations:
+            self._destinations[key] = choose_destination(self.environment, *key)
+        return self._destinations[key]
 
-        Command line options take precedence over $STACKD_HOST and $STACKD_CONTEXT, and a Unix socket needs no credentials.
-        """
-        host, context = self.host, self.context
-        if not host and not context:
-            host = self.environment.get("STACKD_HOST", "")
-        if not context and (not host or host.startswith(TCP)):
-            context = self.environment.get("STACKD_CONTEXT", "")
-        return host, context
+    def describe_cluster(self) -> str:
+        """Name the selected cluster for people, without revealing a token."""
+        host, context, _ = self.destination
+        if not context:
+            return f"the local daemon ({host.removeprefix('unix://')})" if self.is_local else host
+        from stackd.api.transport.contexts import is_token, load_context
+
+        address = host.removeprefix(TCP) or load_context(context, self.environment).managers[0]
+        return address if is_token(context) else f"context {context} ({address})"
+
+    def note_local_only(self) -> None:
+        """Tell the user if the current command ignores the selected remote cluster."""
+        if not self.is_local:
+            click.echo(
+                f"note: this command acts on this host, not on the cluster that {self.destination.origin} selects", err=True
+            )
+
+    def _hint_without_daemon(self) -> str:
+        """Suggest the daemons that the user may have meant in place of the default one, or return ""."""
+        hints = [f"run `stackd context use {name}`" for name in context_names(self.environment)[:3]]
+        if os.path.isdir(SYSTEM_DATA_DIR) and default_data_dir(self.environment) != SYSTEM_DATA_DIR:
+            hints.insert(0, "repeat the command with sudo to reach this host's node")
+        return ", or ".join(hints)
 
     @property
     def as_json(self) -> bool:

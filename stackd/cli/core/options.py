@@ -7,10 +7,12 @@ import math
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
@@ -20,6 +22,8 @@ Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "h": HOUR, "d": DAY}
 _DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:ms|s|m|h|d))+")
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
+
+_FORMAT_FLAGS = {"json": ("--json",), "name": ("-q", "--quiet")}
 
 DEFAULT_WAIT = "10m"
 """Default `--timeout` for rollouts: longer than almost any rollout, but shorter than a typical CI job timeout."""
@@ -81,24 +85,37 @@ def normalize_host_paths(_ctx: click.Context, _parameter: click.Parameter, value
 
 
 def _remember_output(ctx: click.Context, param: click.Parameter, value: str) -> None:
-    ctx.find_object(Invocation).output = value  # type: ignore[union-attr]  # run() always sets an Invocation
+    ctx.ensure_object(Invocation).output = value
+
+
+def _remember_format_flag(name: str, ctx: click.Context, param: click.Parameter, is_set: bool) -> None:
+    if is_set:
+        _remember_output(ctx, param, name)
+
+
+def _remember_data_dir(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    if reject_empty(ctx, param, value):
+        _remember_host(ctx, param, f"unix://{socket_path(Path(str(value)).absolute())}")
+
+
+_DATA_DIR_AS_HOST = click.option("--data-dir", hidden=True, is_eager=True, expose_value=False, callback=_remember_data_dir)
 
 
 def _remember_host(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     if value:
-        ctx.find_object(Invocation).host = value  # type: ignore[union-attr]  # run() always sets an Invocation
+        ctx.ensure_object(Invocation).host = value
 
 
 def _remember_context(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     if value:
-        ctx.find_object(Invocation).context = value  # type: ignore[union-attr]  # run() always sets an Invocation
+        ctx.ensure_object(Invocation).context = value
 
 
 def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
     """Return a decorator that adds an `-o` output format option to a command; the first of `formats` is the default. The option
     is parsed before all others, so that errors in those are printed in the chosen format too.
     """
-    return click.option(
+    output = click.option(
         "-o",
         "--output",
         type=click.Choice(formats),
@@ -110,8 +127,23 @@ def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
         help="Output format.",
     )
 
+    def decorate(command: Decorated) -> Decorated:
+        for name in sorted(_FORMAT_FLAGS.keys() & formats):
+            remember = functools.partial(_remember_format_flag, name)
+            command = click.option(*_FORMAT_FLAGS[name], is_flag=True, hidden=True, expose_value=False, callback=remember)(
+                command
+            )
+        return output(command)
+
+    return decorate
+
 
 def host_option(command: Decorated) -> Decorated:
+    """Add the options that select a daemon: `--host`, `--context` and `--data-dir`."""
+    return address_options(_DATA_DIR_AS_HOST(command))
+
+
+def address_options(command: Decorated) -> Decorated:
     """Add `--host` and `--context` to a command. They default to $STACKD_HOST and $STACKD_CONTEXT."""
     host = click.option(
         "--host",
@@ -139,7 +171,7 @@ def local_host_option(command: Decorated) -> Decorated:
         expose_value=False,
         callback=_remember_host,
         help="Socket of the local daemon, such as unix:///run/stackd.sock (default: $STACKD_HOST, else the default socket).",
-    )(command)
+    )(_DATA_DIR_AS_HOST(command))
 
 
 class DefaultTimeout(int):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import stat
+import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -97,7 +98,7 @@ def write_files(contents: Mapping[Path, bytes]) -> None:
 def _replace_file(path: Path, data: bytes) -> None:
     before = path.stat()
     write_atomic(path, data, mode=0o600, temporary=path.with_name(f".{path.name}.{os.getpid()}"))
-    if os.geteuid() == 0:
+    if sys.platform != "win32" and os.geteuid() == 0:
         os.chown(path, before.st_uid, before.st_gid)
     path.chmod(stat.S_IMODE(before.st_mode))
 

@@ -12,6 +12,7 @@ import msgspec
 from stackd.api.views import API_VERSION, WarningView
 from stackd.base import truncation
 from stackd.base.control_characters import escape_line
+from stackd.cli.render.width import COLUMNS, narrow_table, wrap
 
 _GAP = "   "
 
@@ -20,13 +21,15 @@ def table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Format a table with left-aligned columns, three spaces apart, and no trailing whitespace."""
     lines = [tuple(headers), *(tuple(map(escape_line, row)) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(headers))]
+    if 0 < COLUMNS.get() < sum(widths) + len(_GAP) * (len(widths) - 1):
+        return narrow_table(headers, lines[1:])
     return "\n".join(_GAP.join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip() for line in lines)
 
 
 def format_details(lines: Mapping[str, str]) -> str:
     """Format aligned `Name: value` lines, omitting empty values."""
     width = max(map(len, lines)) + 2
-    return "\n".join(f"{f'{name}:':{width}} {value}" for name, value in lines.items() if value)
+    return wrap("\n".join(f"{f'{name}:':{width}} {value}" for name, value in lines.items() if value))
 
 
 def truncate(text: str, width: int) -> str:
@@ -37,12 +40,15 @@ def truncate(text: str, width: int) -> str:
 
 def warning_lines(warnings: Iterable[WarningView]) -> list[str]:
     """Format each warning with its hint."""
-    return [f"warning: {one.message}\n  hint: {one.hint}" for one in warnings]
+    return [wrap(f"warning: {one.message}\n  hint: {one.hint}") for one in warnings]
 
 
 def truncate_middle(text: str, width: int) -> str:
-    """Collapse `text` to one line and shorten it to `width` characters by cutting out the middle."""
-    return truncation.truncate_middle(" ".join(text.split()), width)
+    """Collapse `text` to one line and shorten it to `width` characters by cutting out the middle. On a terminal it stays whole,
+    because tables wrap there.
+    """
+    line = " ".join(text.split())
+    return line if COLUMNS.get() else truncation.truncate_middle(line, width)
 
 
 def list_document(kind: str, items: Iterable[object]) -> str:

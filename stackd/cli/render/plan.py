@@ -18,6 +18,7 @@ from stackd.base.formatting import format_short_duration
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
+from stackd.cli.render.width import wrap
 from stackd.cli.stack_files import StackFile
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
@@ -108,7 +109,7 @@ def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackF
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
     """Format the result of `stackd plan` as text. Unchanged services are only counted."""
     blocks = [_service_block(service, every_step) for service in plan.services if service.action != "unchanged"]
-    return "\n".join(
+    text = "\n".join(
         (
             *_commit_lines(plan),
             *entry_lines(plan.cluster),
@@ -118,6 +119,7 @@ def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
             summary(plan),
         )
     )
+    return wrap(text)
 
 
 def _commit_lines(plan: PlanView) -> list[str]:

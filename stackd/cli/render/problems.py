@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from stackd.api.views import ProblemView, StatusView
 from stackd.base.time import Instant
 from stackd.cli.render.humanize import SHORT_ID, ago
+from stackd.cli.render.width import wrap
 
 MAX_SHOWN = 10
 """Maximum number of problems, and separately of warnings, that `stackd status` prints."""
@@ -36,7 +37,7 @@ def problem_lines(problem: ProblemView, now: Instant) -> str:
         lines.append(f"  now: {problem.effect}")
     if problem.file:
         lines.append(f"  last changed by {problem.revision[:SHORT_ID]}: {problem.file}:{problem.line}")
-    return "\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines)
+    return wrap("\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines))
 
 
 def evidence_lines(evidence: Sequence[str]) -> list[str]:

@@ -120,8 +120,7 @@ class LiveProgress:
         from rich.text import Text
 
         rows = escape_controls("\n".join(lines.values())).splitlines()
-        texts = (Text(row) if row.startswith(" ") else Text(row, no_wrap=True, overflow="ellipsis") for row in rows)
-        self._live.update(Group(*texts), refresh=True)  # an indented row has instructions, which must not be cut off
+        self._live.update(Group(*map(Text, rows)), refresh=True)
 
     def note(self, text: str) -> None:
         self._live.console.out(escape_controls(text))

@@ -11,6 +11,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.core.results import report
 from stackd.cli.render.problems import problem_lines
 from stackd.cli.wait.progress import NullProgress, create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
@@ -46,7 +47,7 @@ def change_services(
             )
             wait_for(daemon, NullProgress() if quiet else create_display(invocation), expectation, timeout)
     for name in names:
-        click.echo(name if detach else f"{name} converged")
+        report(name, "" if detach else f"{name} converged", converged=not detach)
 
 
 def _print_failed_lookups(daemon: Daemon, invocation: Invocation, stacks: set[str]) -> None:

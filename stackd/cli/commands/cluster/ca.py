@@ -23,12 +23,12 @@ from stackd.api.cluster import (
 )
 from stackd.api.control.service import NODES
 from stackd.api.rpc.method import Empty
+from stackd.api.transport.contexts import Context, encode_context, encode_token, lifetime, load_context, store_context
 from stackd.api.views import ClusterInfoView, UserView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.cli.commands.cluster.user_options import Restrictions, restriction_options
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.core.contexts import Context, encode_context, encode_token, lifetime, load_context, store_context
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option, wait_options
@@ -294,7 +294,7 @@ def _print_or_write(text: str, out: Path | None) -> None:
         return
     try:
         out.parent.mkdir(parents=True, exist_ok=True)
-        with os.fdopen(os.open(out, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "w") as file:
+        with os.fdopen(os.open(out, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(text)
     except OSError as error:
         raise _write_error(out, error.strerror or str(error)) from error

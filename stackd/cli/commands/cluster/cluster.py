@@ -16,12 +16,12 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.core.groups import LazyGroup
-from stackd.cli.core.input_files import read_limited
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.cluster import format_cluster_info, format_settings, format_unlock_key
 from stackd.cli.render.formats import document
 from stackd.spec.cluster_file.keys import SETTINGS
+from stackd.util.input_files import read_limited
 
 _NO_LEADER = "manager.no_leader"
 _LOST_QUORUM_HINT = (

@@ -26,6 +26,7 @@ from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.sources.git_options import absolute_location, check_repository, repository_options
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, local_host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
 from stackd.cli.wait.poll import PollResult, wait_with_progress
@@ -265,6 +266,7 @@ def join_token(invocation: Invocation, role: str, rotate: bool, entry: str, quie
     is_flag=True,
     help="Leave even if no manager responds, or if this manager is needed for quorum. Its copy of the cluster state is lost.",
 )
+@result_option
 @local_host_option
 @pass_invocation
 def leave(invocation: Invocation, force: bool) -> None:
@@ -276,7 +278,7 @@ def leave(invocation: Invocation, force: bool) -> None:
         left = run_detached(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)), "leave")
         wait_with_progress(invocation, lambda: _poll_leave(daemon, left), Duration(0), _FOLLOW_UP_HINT)
         left.result()
-    click.echo("Node left the cluster.")
+    report("self", "Node left the cluster.")
 
 
 def _poll_leave(daemon: Daemon, left: Future[LocalNodeView]) -> PollResult:

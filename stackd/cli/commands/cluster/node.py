@@ -21,10 +21,11 @@ from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import parse_key_values
-from stackd.cli.core.confirm import confirm
+from stackd.cli.core.confirm import ask, confirm
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.lists import print_list, print_tasks, services_of
@@ -123,6 +124,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 )
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation if a drain or a change of labels stops services.")
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def update(
@@ -170,7 +172,7 @@ def update(
             waiter.wait(changed.id, partial(_drain_progress, daemon))
         if not detach and role:
             waiter.wait(changed.id, _role_progress)
-    click.echo(changed.hostname)
+    report(changed.hostname)
 
 
 def _check_entry(value: str) -> None:
@@ -229,7 +231,7 @@ def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, 
     click.echo(f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:", err=True)
     for name, slots in stopping.items():
         click.echo(f"  {', '.join(slots)}: `stackd volume move {name} --to {to}`", err=True)
-    if invocation.interactive and not yes and not click.confirm("Drain the node now?", err=True):
+    if invocation.interactive and not yes and not ask(invocation, "Drain the node now?"):
         raise Refused("node.drain.declined", "nothing was changed")
 
 
@@ -241,6 +243,7 @@ def _is_replicated_task(slot: str) -> bool:
 @node.command(epilog=example("stackd node promote east west"))
 @click.argument("names", nargs=-1, required=True)
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def promote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
@@ -251,6 +254,7 @@ def promote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeou
 @node.command(epilog=example("stackd node demote east"))
 @click.argument("names", nargs=-1, required=True)
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def demote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
@@ -264,6 +268,7 @@ def demote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout
 @node.command(epilog=example("stackd node rm west", "stackd node rm --force west"))
 @click.argument("names", nargs=-1, required=True)
 @click.option("--force", is_flag=True, help="Remove the node even if it isn't down; its tasks are rescheduled immediately.")
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], force: bool) -> None:
@@ -275,7 +280,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], force: bool) -> None:
         for name in names:
             one = _find_node(daemon, name)
             daemon.call(REMOVE_NODE, RemoveNodeRequest(name=one.id, force=force))
-            click.echo(one.hostname)
+            report(one.hostname)
 
 
 def _list_nodes(daemon: Daemon) -> tuple[NodeView, ...]:
@@ -305,7 +310,7 @@ def _change_role(invocation: Invocation, names: Sequence[str], role: Role, *, de
             changed = daemon.call(UPDATE_NODE, UpdateNodeRequest(name=one, role=role))
             if not detach:
                 waiter.wait(one, _role_progress)
-            click.echo(f"{changed.hostname} is {'to be ' if detach else ''}a {role}")
+            report(changed.hostname, f"{changed.hostname} is {'to be ' if detach else ''}a {role}")
 
 
 _SCHEDULABLE = ("ready", Availability.ACTIVE)

@@ -17,7 +17,8 @@ from stackd.base.formatting import format_binary_size
 from stackd.cli.commands.cluster.unlock import read_unlock_key
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST, EXECUTOR
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import example, host_option
+from stackd.cli.core.options import address_options, example
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.humanize import count
 
 T = TypeVar("T")
@@ -35,7 +36,8 @@ _FILE = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     help="Back up from the data directory of a stopped manager instead of the running cluster.",
 )
-@host_option
+@result_option
+@address_options
 @pass_invocation
 def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
     """Back up the cluster state to FILE.
@@ -52,7 +54,7 @@ def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
 
         with invocation.daemon() as daemon:
             store_backup(file, (piece.data for piece in daemon.stream(BACKUP, Empty())))
-    click.echo(f"{file} ({format_binary_size(file.stat().st_size)})")
+    report(str(file), f"{file} ({format_binary_size(file.stat().st_size)})")
 
 
 @click.command(
@@ -91,6 +93,7 @@ def restore(
     from stackd.daemon import UpOptions
     from stackd.daemon.recovery import restore_node
 
+    invocation.note_local_only()
     directory = data_dir or default_data_dir(invocation.environment)
     options = UpOptions(data_dir=directory, executor=executor, docker_host=docker_host)
     restored = _with_unlock_key(
@@ -118,6 +121,11 @@ def force_new(invocation: Invocation, data_dir: Path | None, yes: bool) -> None:
     from stackd.daemon import recovery
 
     directory = data_dir or default_data_dir(invocation.environment)
+    if data_dir is None and not invocation.is_local:
+        raise click.UsageError(
+            f"`force-new` only works on a manager of this host, but {invocation.destination.origin} selects a remote cluster: "
+            f"name the local node with --data-dir {directory}"
+        )
     _confirm(invocation, f"Make the manager in {directory} the only manager, and permanently exclude the others?", yes=yes)
     identity = _with_unlock_key(invocation, lambda key: recovery.force_new(directory, key))
     click.echo(f"Node {identity.node_id} is now the only manager of its cluster.")

@@ -12,11 +12,13 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.cluster import format_unlock_key
 from stackd.cli.render.formats import document
 
 
 @click.command(epilog=example("stackd cluster unlock", "stackd cluster unlock < unlock-key"))
+@result_option
 @local_host_option
 @pass_invocation
 def unlock(invocation: Invocation) -> None:
@@ -26,7 +28,7 @@ def unlock(invocation: Invocation) -> None:
     """
     with invocation.local_daemon() as daemon:
         local_node = daemon.call(UNLOCK, UnlockRequest(key=read_unlock_key(invocation)))
-    click.echo(f"Unlocked: this node is a {local_node.state}.")
+    report("self", f"Unlocked: this node is a {local_node.state}.")
 
 
 @click.command(epilog=example("stackd cluster unlock-key", "stackd cluster unlock-key --rotate"))

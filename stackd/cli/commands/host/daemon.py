@@ -107,6 +107,7 @@ def up(
     from stackd.daemon import UpOptions, run_up
 
     silence_grpc_logging()
+    invocation.note_local_only()
     options = UpOptions(
         data_dir=data_dir or default_data_dir(),
         source_dir=directory,
@@ -309,8 +310,8 @@ def _selected_data_dir(invocation: Invocation) -> Path:
             if socket == socket_path(socket.parent):
                 return socket.parent.absolute()
     raise click.UsageError(
-        f"`down` only works on a node of this host, but ${'STACKD_HOST' if host else 'STACKD_CONTEXT'} selects another daemon: "
-        f"unset it, or name the local node with --data-dir {default}"
+        f"`down` only works on a node of this host, but {invocation.destination.origin} selects another daemon: "
+        f"name the local node with --data-dir {default}"
     )
 
 

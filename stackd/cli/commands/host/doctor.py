@@ -19,6 +19,7 @@ from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.render.formats import list_document, table
+from stackd.cli.render.width import wrap
 from stackd.cli.stack_files import read_stacks
 from stackd.daemon.doctor.facts import RequiredPort
 
@@ -50,6 +51,7 @@ def doctor(
     from stackd.daemon.doctor.network_checks import check_probes, check_problems
     from stackd.daemon.doctor.probes import probe_host
 
+    invocation.note_local_only()
     directory = data_dir or default_data_dir(invocation.environment)
     version, services = _query_daemon(invocation, directory)
     wanted = _ports_of_files(invocation, selection, services) if selection.paths else []
@@ -60,7 +62,7 @@ def doctor(
     findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
     with suppress(StackdError), invocation.daemon() as daemon:
         findings += tuple(check_leader(daemon.call(LOCAL_NODE, Empty()), daemon.call(LOCAL_TASKS, LocalTasksRequest())))
-    click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _format_findings(findings))
+    click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else wrap(_format_findings(findings)))
     if any(one.level is Level.PROBLEM for one in findings):
         ctx.exit(EXIT_PROBLEMS)
 

@@ -67,7 +67,7 @@ def invite(invocation: Invocation, user: str, stay: Duration) -> None:
     """
     if not stay:
         raise click.BadParameter("must be greater than 0", param_hint="--for")
-    with invocation.daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         found = daemon.call(INVITE, InviteRequest(user=user, stay_seconds=stay / SECOND))
     if invocation.as_json:
         click.echo(document("Invitation", found))

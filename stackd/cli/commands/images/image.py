@@ -41,6 +41,7 @@ from stackd.cli.commands.images.set_image import set_image
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.lists import print_list
@@ -170,6 +171,7 @@ def save(invocation: Invocation, name: str) -> None:
 @image.command(epilog=example("stackd image rm shop/web:1.3", "stackd image rm --pushed shop/web:1.3"))
 @click.argument("images", nargs=-1, required=True, metavar="IMAGE...")
 @_PUSHED
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
@@ -181,11 +183,11 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
         with invocation.daemon() as daemon:
             for name in images:
                 daemon.call(UNPUSH_IMAGE, UnpushImageRequest(name=name))
-                click.echo(name)
+                report(name)
         return
     with invocation.local_daemon() as daemon:
         for name in images:
-            click.echo(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
+            report(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
 
 
 def _stored_images(daemon: Daemon) -> Sequence[ImageView]:

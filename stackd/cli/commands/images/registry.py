@@ -12,6 +12,7 @@ from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
@@ -84,6 +85,7 @@ def _read_password(*, prompt: bool) -> str:
 
 @registry.command(epilog=example("stackd registry logout registry.example.com"))
 @click.argument("names", nargs=-1, required=True, metavar="HOST[:PORT]...")
+@result_option
 @host_option
 @pass_invocation
 def logout(invocation: Invocation, names: tuple[str, ...]) -> None:
@@ -94,7 +96,7 @@ def logout(invocation: Invocation, names: tuple[str, ...]) -> None:
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(LOG_OUT, LogoutRequest(registry=name))
-            click.echo(name)
+            report(name)
 
 
 @registry.command(epilog=example("stackd registry ls", "stackd registry ls -o json"))

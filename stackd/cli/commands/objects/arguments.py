@@ -13,12 +13,13 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ConfigView, SecretView
 from stackd.base.errors import NotFound
 from stackd.base.time import Duration
-from stackd.cli.core.input_files import MAX_INPUT_BYTES, read_limited, read_path
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, override_option, wait_options
+from stackd.cli.core.results import report, result_option
 from stackd.cli.wait.service_change import change_services
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind
+from stackd.util.input_files import MAX_INPUT_BYTES, read_limited, read_path
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -72,6 +73,7 @@ def update_command(kind: ExternalKind) -> click.Command:
     @click.argument("name")
     @click.argument("path", metavar="FILE")
     @wait_options
+    @result_option
     @host_option
     @pass_invocation
     def update(invocation: Invocation, name: str, path: str, detach: bool, timeout: Duration) -> None:
@@ -80,7 +82,7 @@ def update_command(kind: ExternalKind) -> click.Command:
             users = next((one.services for one in _list_objects(daemon, kind) if one.name == name), ())
             if not users:
                 daemon.call(UPDATE_CONTENT, request)
-                click.echo(f"{name}: not used by any service")
+                report(name, f"{name}: not used by any service")
                 return
         change_services(
             invocation, users, lambda daemon: daemon.call(UPDATE_CONTENT, request).items, detach=detach, timeout=timeout
@@ -101,12 +103,13 @@ def remove_command(kind: ExternalKind) -> click.Command:
     @click.command("rm", epilog=example(f"stackd {kind} rm old"), help=f"Remove one or more unused {kind}s.")
     @click.argument("names", nargs=-1, required=True)
     @override_option
+    @result_option
     @host_option
     @pass_invocation
     def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
         with invocation.daemon() as daemon:
             for name in names:
                 daemon.call(REMOVE_OBJECT, RemoveRequest(kind=kind, name=name, override=override))
-                click.echo(name)
+                report(name)
 
     return rm

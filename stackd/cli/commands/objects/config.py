@@ -17,6 +17,7 @@ from stackd.cli.commands.objects.arguments import (
 )
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import config_table, format_config
@@ -65,6 +66,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @click.argument("path", metavar="FILE")
 @click.option("--template-driver", default="", metavar="NAME", help="Template driver, such as golang.")
 @label_option
+@result_option
 @host_option
 @pass_invocation
 def create(invocation: Invocation, name: str, path: str, template_driver: str, labels: tuple[str, ...]) -> None:
@@ -76,4 +78,4 @@ def create(invocation: Invocation, name: str, path: str, template_driver: str, l
         name=name, data=read_file_or_stdin(path, MAX_CONFIG_BYTES), labels=parse_key_values(labels), template=template_driver
     )
     with invocation.daemon() as daemon:
-        click.echo(daemon.call(CREATE_CONFIG, request).name)
+        report(daemon.call(CREATE_CONFIG, request).name)

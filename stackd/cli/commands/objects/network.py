@@ -23,6 +23,7 @@ from stackd.cli.commands.objects.arguments import find_by_name_or_id, label_opti
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_network, network_node_table, network_table
@@ -100,13 +101,14 @@ def attach(invocation: Invocation, name: str, container: str) -> None:
 @network.command(epilog=example("stackd network detach common my-shell"))
 @click.argument("name", metavar="NETWORK")
 @click.argument("container")
+@result_option
 @host_option
 @pass_invocation
 def detach(invocation: Invocation, name: str, container: str) -> None:
     """Detach a container from a network without stopping it."""
     with invocation.local_daemon() as daemon:
         daemon.call(DETACH, AttachRequest(network=name, container=container))
-    click.echo(f"{container} detached from {name}")
+    report(container, f"{container} detached from {name}")
 
 
 @network.command(
@@ -130,6 +132,7 @@ def detach(invocation: Invocation, name: str, container: str) -> None:
 @click.option("--internal", is_flag=True, help="Block traffic out of the network.")
 @click.option("--attachable", is_flag=True, help="Allow standalone containers to attach.")
 @label_option
+@result_option
 @host_option
 @pass_invocation
 def create(
@@ -160,11 +163,12 @@ def create(
         labels=pairs(parse_key_values(labels)),
     )
     with invocation.daemon() as daemon:
-        click.echo(daemon.call(CREATE_NETWORK, NetworkRequest(spec=spec)).name)
+        report(daemon.call(CREATE_NETWORK, NetworkRequest(spec=spec)).name)
 
 
 @network.command("renew-keys", epilog=example("stackd network renew-keys", "stackd network renew-keys --detach"))
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
@@ -175,12 +179,14 @@ def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
     with invocation.daemon() as daemon:
         found = daemon.call(RENEW_NETWORK_KEYS, Empty())
         if not found.nodes:
-            click.echo("nothing to rotate: no node is on an encrypted network, and nodes get a new key before they join one")
+            report(
+                "keys", "nothing to rotate: no node is on an encrypted network, and nodes get a new key before they join one"
+            )
             return
         if not detach:
             hint = "key rotation continues; run `stackd node ls` to check for unreachable nodes"
             wait_with_progress(invocation, lambda: _key_rotation_progress(daemon.call(NETWORK_KEYS, Empty())), timeout, hint)
-            click.echo(f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
+            report("keys", f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
 
 
 def _key_rotation_progress(found: NetworkKeysView) -> PollResult:

@@ -23,7 +23,6 @@ import click
 from stackd.api.control.service import OPEN_FILE_KEY, OpenFileKeyRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import current_key, public_keys
-from stackd.cli.core.input_files import read_path
 from stackd.cli.core.invocation import Invocation
 from stackd.engine.state.declaration import RECOVERY
 from stackd.security import age
@@ -33,6 +32,7 @@ from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
 from stackd.security.sops.policy import FILE, CreationRule, find_creation_rule
 from stackd.spec.encrypted import is_encrypted
 from stackd.util.files import write_atomic
+from stackd.util.input_files import read_path
 
 _IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -157,7 +157,8 @@ def _private_directory(environment: Mapping[str, str]) -> Iterator[Path]:
     if not directories:
         click.echo("No in-memory file system found: the plaintext is stored on disk while you edit it.", err=True)
     folder = Path(tempfile.mkdtemp(prefix="stackd-secret-", dir=directories[0] if directories else None))
-    before = {number: signal.signal(number, _exit_on_signal) for number in (signal.SIGTERM, signal.SIGHUP)}
+    numbers = [one for one in signal.Signals if one.name in ("SIGTERM", "SIGHUP")]  # Windows has no SIGHUP
+    before = {number: signal.signal(number, _exit_on_signal) for number in numbers}
     try:
         yield folder
     finally:

@@ -23,6 +23,7 @@ from stackd.cli.commands.services.option_table import (
 )
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, override_option, reject_option, wait_options
+from stackd.cli.core.results import result_option
 from stackd.cli.wait.service_change import change_services
 
 _REGISTRY_AUTH_HINT = "not needed; run `stackd registry login HOST` to log in all nodes"
@@ -62,6 +63,7 @@ _NO_RESOLVE_IMAGE = click.option(
 @_NO_RESOLVE_IMAGE
 @_QUIET
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def create(
@@ -180,6 +182,7 @@ def _fill_from_environment(entries: Sequence[str], invocation: Invocation) -> li
 )
 @override_option
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def update(

@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.core.input_files import read_path
 from stackd.spec.environment import parse
 from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
 from stackd.spec.report import format_problems
+from stackd.util.input_files import read_path
 
 
 def read_env_file(path: Path) -> dict[str, str]:

@@ -14,6 +14,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.render.formats import json_line, list_document
+from stackd.cli.render.width import wrap
 
 DEFAULT_LIMIT = 100
 EVENTS_MAX = 1_000
@@ -31,10 +32,11 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
         "stackd events --audit -o jsonl",
     )
 )
-@click.option("--follow", is_flag=True, help="Stream new events.")
+@click.option("-f", "--follow", is_flag=True, help="Stream new events.")
 @click.option("--stack", default="", metavar="NAME", help="Only show events of this stack.")
 @click.option("--since", type=SINCE, help="Only show events since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
 @click.option(
+    "-n",
     "--limit",
     type=click.IntRange(min=1),
     default=DEFAULT_LIMIT,
@@ -73,7 +75,7 @@ def events(
             click.echo(list_document("EventList", stream))
             return
         for event in stream:
-            click.echo(json_line(event) if invocation.as_json or is_export else event_line(event))
+            click.echo(json_line(event) if invocation.as_json or is_export else wrap(event_line(event)))
 
 
 def _is_since(event: EventView, begin: int) -> bool:

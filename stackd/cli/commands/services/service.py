@@ -29,6 +29,7 @@ from stackd.cli.commands.services.logs import logs
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option, wait_options
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_services, print_tasks, services_of
 from stackd.cli.render.services import format_service
@@ -117,6 +118,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @click.argument("targets", nargs=-1, required=True, metavar="NAME=REPLICAS...")
 @override_option
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def scale(invocation: Invocation, targets: tuple[str, ...], override: bool, detach: bool, timeout: Duration) -> None:
@@ -143,6 +145,7 @@ def _scale_target(text: str) -> tuple[str, int]:
 @click.argument("name")
 @override_option
 @wait_options
+@result_option
 @host_option
 @pass_invocation
 def rollback(invocation: Invocation, name: str, override: bool, detach: bool, timeout: Duration) -> None:
@@ -155,6 +158,7 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
 
 @service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))
 @click.argument("name")
+@result_option
 @host_option
 @pass_invocation
 def pause(invocation: Invocation, name: str) -> None:
@@ -168,6 +172,7 @@ def pause(invocation: Invocation, name: str) -> None:
 
 @service.command(epilog=example("stackd service resume hello_web"))
 @click.argument("name")
+@result_option
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
@@ -183,14 +188,15 @@ def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
     with invocation.daemon() as daemon:
         one = daemon.call(PAUSE, PauseRequest(name=name, resume=resume))
     if one.runs is not None:
-        click.echo(f"{one.name}: the schedule is {'paused' if one.runs.paused else 'active'}")
+        report(one.name, f"{one.name}: the schedule is {'paused' if one.runs.paused else 'active'}")
         return
-    click.echo(f"{one.name}: {one.rollout.message if one.rollout else one.message}")
+    report(one.name, f"{one.name}: {one.rollout.message if one.rollout else one.message}")
 
 
 @service.command(epilog=example("stackd service rm hello_web --override"))
 @click.argument("names", nargs=-1, required=True)
 @override_option
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
@@ -201,4 +207,4 @@ def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_SERVICE, NameRequest(name=name, override=override))
-            click.echo(name)
+            report(name)

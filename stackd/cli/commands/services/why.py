@@ -13,6 +13,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.problems import problem_lines
+from stackd.cli.render.width import wrap
 
 NODES_SHOWN = 20
 """Maximum number of nodes that `stackd why` lists as unable to run a pending task. Those closest to qualifying come first. `-o
@@ -47,7 +48,7 @@ def format_why(found: WhyView, now: Instant) -> str:
     if found.steps:
         rows = [(one.task, f"{one.step}{_node_suffix(one)}", ago(one.at, now), _reason(one)) for one in found.steps]
         blocks.append(table(("TASK", "WHAT", "WHEN", "WHY"), rows))
-    return "\n\n".join(blocks)
+    return wrap("\n\n".join(blocks))
 
 
 def _pending_task_lines(one: WaitingView, now: Instant, *, reason_printed: bool) -> Iterator[str]:

@@ -29,6 +29,7 @@ from stackd.cli.commands.sources.git_options import absolute_location, repositor
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DurationType, example, host_option, output_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.sources import format_source, source_table
@@ -156,6 +157,7 @@ def update(
 @source.command(epilog=example("stackd source rm infra", "stackd source rm infra --with-stacks"))
 @click.argument("names", nargs=-1, required=True)
 @click.option("--with-stacks", is_flag=True, help="Also remove the stacks that the git source deployed (volumes are kept).")
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> None:
@@ -166,7 +168,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> Non
     with invocation.daemon() as daemon:
         for name in _followers_first(daemon, names):
             daemon.call(REMOVE_SOURCE, RemoveSourceRequest(name=name, with_stacks=with_stacks))
-            click.echo(name)
+            report(name)
 
 
 def _followers_first(daemon: Daemon, names: tuple[str, ...]) -> list[str]:

@@ -22,6 +22,7 @@ from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks, problem_lines
 from stackd.cli.render.sources import skipped_files, source_row
+from stackd.cli.render.width import wrap
 from stackd.cli.wait.commit import describe_commit, sync_commit
 from stackd.cli.wait.sources import wait_for_sources
 from stackd.cli.wait.urls import fetch_urls, url_lines
@@ -148,7 +149,7 @@ def format_status(status: StatusView, now: Instant) -> str:
         blocks.append("\n".join(map(_newer_image_line, status.newer_images)))
     if status.names:
         blocks.append(table(("NAME", "SERVICE", "HTTPS", "MESSAGE"), [_name_row(one, now) for one in status.names]))
-    return "\n\n".join(blocks)
+    return wrap("\n\n".join(blocks))
 
 
 def _newer_image_line(image: NewerImageView) -> str:

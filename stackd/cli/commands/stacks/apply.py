@@ -23,7 +23,6 @@ from stackd.api.control.urls import UrlView
 from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
-from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
@@ -32,7 +31,7 @@ from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
-from stackd.cli.core.confirm import confirm
+from stackd.cli.core.confirm import ask, confirm
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
@@ -237,7 +236,7 @@ def _confirm(
     what = f"This {' and '.join(effects)}."
     if not invocation.interactive:
         raise Refused("apply.confirm", what, hint="use --yes to skip the confirmation")
-    if not click.confirm(f"{escape_line(what)} Continue?", err=True):  # `input` writes to the terminal directly
+    if not ask(invocation, f"{what} Continue?"):
         raise Refused("apply.declined", "nothing was changed")
     return True
 

@@ -14,6 +14,7 @@ from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option
+from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, human_duration, parse_instant, yes_no
 from stackd.cli.render.lists import print_services, print_tasks, services_of
@@ -104,6 +105,7 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 @click.argument("names", nargs=-1, required=True)
 @override_option
 @yes_option
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool) -> None:
@@ -114,4 +116,4 @@ def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool
         confirm(invocation, f"Stop and remove all services of {', '.join(names)}? {volumes}", yes=yes)
         for name in names:
             daemon.call(REMOVE_STACK, NameRequest(name=name, override=override))
-            click.echo(name)
+            report(name)

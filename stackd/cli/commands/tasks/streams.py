@@ -50,7 +50,7 @@ def relay_streams(daemon: Daemon, pieces: Iterable[ExecPiece], *, terminal: bool
         for piece in pieces:
             if piece.session:
                 raw_mode.enter_context(_terminal(raw=terminal and interactive))
-                if terminal:
+                if terminal and sys.platform != "win32":
                     _forward_resizes(daemon, piece.session)
                 _start_input(daemon, piece.session, interactive=interactive)
             write_output(piece.stream, piece.data)
@@ -107,10 +107,10 @@ def _forward_resizes(daemon: Daemon, session: str) -> None:
 @contextmanager
 def _terminal(*, raw: bool) -> Iterator[None]:
     """Put the terminal in raw mode inside the block if `raw` is set, so that all keys reach the command, including Ctrl-C."""
-    if not raw:
+    if not raw or sys.platform == "win32":
         yield
         return
-    import termios  # not available on Windows, where no terminal is forwarded
+    import termios  # not available on Windows, where input is sent line by line
     import tty
 
     descriptor = sys.stdin.fileno()

@@ -9,10 +9,10 @@ import pytest
 
 from stackd.api.cluster import IssuedUser, IssueUserRequest
 from stackd.api.transport.client import Client
+from stackd.api.transport.contexts import Context, context_path, encode_context, encode_token, load_context, read_context
 from stackd.api.views import UserView
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import HOUR, Duration, Instant
-from stackd.cli.core.contexts import Context, context_path, encode_context, encode_token, load_context, read_context
 from stackd.engine.state.values import UserRole
 from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeKey, UserIdentity

@@ -10,11 +10,11 @@ import pytest
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
+from stackd.api.transport.contexts import Context
 from stackd.api.transport.join_protocol import OidcLoginRequest, OidcLoginResponse
+from stackd.api.transport.oidc_login import OidcSession, RenewingDaemon, job_token
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.cli.core import reconnect
-from stackd.cli.core.contexts import Context
-from stackd.cli.core.oidc_login import OidcSession, RenewingDaemon, job_token
 from tests.support.fakes.oidc_issuer import oidc_issuer
 
 CONTEXT = Context(name="ci", role="deployer", managers=("m",), certificate="", key="", roots="", audience="c1")

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.contexts import Context
 from stackd.api.transport.join_protocol import OidcLoginRequest, OidcLoginResponse, log_in
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError, Unavailable
-from stackd.cli.core.contexts import Context
 from stackd.security.identity import NodeKey
 from stackd.util.http import Redirects, opener, tls_context
 

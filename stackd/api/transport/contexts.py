@@ -14,20 +14,22 @@ from __future__ import annotations
 import base64
 import os
 import stat
+import sys
 import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
+from stackd.api.transport.destination import contexts_directory
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.views import API_VERSION
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import Duration, Instant
-from stackd.cli.core.input_files import read_limited
 from stackd.security.authority import BACKDATED_NS, RootCertificate
 from stackd.security.identity import read_certificate
 from stackd.util.files import write_atomic
+from stackd.util.input_files import read_limited
 
 KIND = "Context"
 
@@ -127,6 +129,16 @@ def read_context(path: Path) -> Context:
     return _validate_context(context, str(path))
 
 
+def parse_context(data: bytes, origin: str) -> Context:
+    """Decode the content of a context file, or a user token. Raises StackdError("cli.context.damaged")."""
+    if is_token(text := data.decode("utf-8-sig", errors="replace").strip()):
+        return _decode_token(text)
+    try:
+        return _validate_context(msgspec.json.decode(text, type=Context), origin)
+    except msgspec.DecodeError as error:
+        raise StackdError("cli.context.damaged", f"{origin} is not a valid context: {error}") from error
+
+
 def _validate_context(context: Context, origin: str) -> Context:
     if context.kind != KIND:
         raise StackdError("cli.context.damaged", f'{origin} is not a valid context: its kind is "{context.kind}", not "{KIND}"')
@@ -160,13 +172,10 @@ def context_path(name: str, environment: Mapping[str, str]) -> Path:
     """Return the path of the file that holds the manager addresses and credentials for `--context NAME`. A name that contains a
     slash is treated as a path.
     """
-    if "/" in name:
-        return Path(name)
-    base = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME") or os.path.expanduser("~"), ".config")
-    return Path(base) / "stackd" / "contexts" / f"{name}.json"
+    return Path(name) if os.path.dirname(name) else contexts_directory(environment) / f"{name}.json"
 
 
 def _check_mode(path: Path, mode: int) -> None:
-    if mode & 0o077:
+    if mode & 0o077 and sys.platform != "win32":  # Windows has access lists, and reports 0666 for every file
         message = f"{path} contains a private key but is accessible by other users (mode {stat.S_IMODE(mode):04o})"
         raise StackdError("cli.context.open", message, hint=f"chmod 600 {path}")
