@@ -8,22 +8,25 @@ import os
 import re
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import NoReturn
 
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.core.errors import exit_code, format_error
+from stackd.cli.core.errors import NoSuchCommand, exit_code, format_error
 from stackd.cli.core.exit import install_interrupt_handler, run_and_exit
 from stackd.cli.core.groups import CommandEntry, SectionedGroup
-from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.invocation import Invocation, connect
 from stackd.cli.core.options import example
 from stackd.cli.core.output import escaped_output
-from stackd.cli.render.width import limited_to
+from stackd.cli.core.spellings import canonical
+from stackd.cli.core.width import limited_to
 
 COMPLETE_VARIABLE = "_STACKD_COMPLETE"
 """Environment variable set by the scripts from `stackd completion` to request completions."""
 
+COMPLETION_SECONDS = 2.0
 
 SECTIONS = {
     "Run a node": (
@@ -52,7 +55,7 @@ SECTIONS = {
         CommandEntry("status", "sources.status:status", "Show the sync status and health of sources and stacks."),
         CommandEntry("ps", "services.service:list_running_tasks", "List running tasks in the cluster."),
         CommandEntry("logs", "services.logs:logs", "Show the logs of a service, stack or task."),
-        CommandEntry("why", "services.why:why", "Explain the state of a service or task."),
+        CommandEntry("why", "services.why:why", "Explain the state of a stack, service or task."),
         CommandEntry("events", "services.events:events", "Show cluster events."),
         CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services and their tasks."),
         CommandEntry("exec", "tasks.exec:exec_", "Run a command in a running task."),
@@ -65,6 +68,7 @@ SECTIONS = {
         CommandEntry("stack", "stacks.stack:stack", "Manage stacks."),
         CommandEntry("service", "services.service:service", "Manage services."),
         CommandEntry("network", "objects.network:network", "Manage networks."),
+        CommandEntry("route", "cluster.route:route", "Show the URLs of services."),
         CommandEntry("volume", "volumes.volume:volume", "Manage volumes and their backups."),
         CommandEntry("backup", "volumes.backup:backup", "Manage backup targets and schedules."),
         CommandEntry("config", "stacks.config:config", "Manage configs, or print stack files in canonical form."),
@@ -98,6 +102,8 @@ SECTIONS = {
     sections=SECTIONS,
     aliases_at={
         "info": "stackd.cli.commands.cluster.cluster:info",
+        "ls": "stackd.cli.commands.stacks.stack:ls",
+        "inspect": "stackd.cli.commands.services.service:inspect",
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -106,7 +112,8 @@ SECTIONS = {
 def cli() -> None:
     """stackd deploys stacks from a directory or git repository, and keeps a cluster in sync with it.
 
-    Start a node with `stackd up DIR`, then run the other commands from a second terminal.
+    Start a node with `stackd up DIR`, then run the other commands from a second terminal. --context, --host and --json may come
+    before or after a command.
     """
 
 
@@ -120,7 +127,8 @@ def run(arguments: Sequence[str], invocation: Invocation) -> int:
 def _run(arguments: Sequence[str], invocation: Invocation) -> int:
     color = False if invocation.environment.get("NO_COLOR") else None
     try:
-        with cli.make_context("stackd", list(arguments), obj=invocation, color=color) as context:
+        invocation.arguments = tuple(canonical(cli, arguments))
+        with cli.make_context("stackd", list(invocation.arguments), obj=invocation, color=color) as context:
             cli.invoke(context)
         sys.stdout.flush()
         return 0
@@ -128,9 +136,21 @@ def _run(arguments: Sequence[str], invocation: Invocation) -> int:
         _discard_stdout()
         return 0
     except (click.exceptions.Exit, click.Abort, click.ClickException, StackdError, KeyboardInterrupt) as error:
-        if text := format_error(error, as_json=invocation.as_json or _asks_for_json(arguments)):
+        if text := format_error(_with_guess(error, invocation), as_json=invocation.as_json or _asks_for_json(arguments)):
             click.echo(text, err=True)
         return exit_code(error)
+
+
+def _with_guess(error: BaseException, invocation: Invocation) -> BaseException:
+    """Add the command that the user has probably meant to a usage error."""
+    if not isinstance(error, click.UsageError) or isinstance(error, click.exceptions.NoArgsIsHelpError):
+        return error
+    if isinstance(error, NoSuchCommand) and invocation.arguments[0] == "run":
+        return error  # it has the stack file for the arguments of `docker run`
+    from stackd.cli.guesses.suggestions import hint_for
+
+    hint = hint_for(cli, invocation.shown_arguments)
+    return NoSuchCommand(error.format_message().partition(" Did you mean")[0], hint) if hint else error
 
 
 def _asks_for_json(arguments: Sequence[str]) -> bool:
@@ -146,7 +166,11 @@ def _discard_stdout() -> None:
 def main() -> NoReturn:
     """Run the `stackd` console script."""
     if COMPLETE_VARIABLE in os.environ:
-        cli.main(prog_name="stackd", complete_var=COMPLETE_VARIABLE)
+        cli.main(
+            prog_name="stackd",
+            complete_var=COMPLETE_VARIABLE,
+            obj=Invocation(connect=partial(connect, timeout_seconds=COMPLETION_SECONDS)),
+        )
     install_interrupt_handler()
     live = sys.stderr.isatty()
     invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live, attended=os.isatty(0) and os.isatty(1))

@@ -7,7 +7,7 @@ import click
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused
 from stackd.cli.core.invocation import Invocation
-from stackd.cli.render.width import wrap
+from stackd.cli.core.width import wrap
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation. Scripts and CI jobs are never asked.")
 

@@ -12,7 +12,7 @@ import msgspec
 
 from stackd.api.views import API_VERSION, ProblemView
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
-from stackd.cli.render.width import wrap
+from stackd.cli.core.width import wrap
 
 EXIT_CHANGES = 2
 EXIT_USAGE = 64

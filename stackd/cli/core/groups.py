@@ -1,6 +1,6 @@
 """Click groups with aliases, lazy loading, and suggestions for unknown commands.
 
-Aliases are hidden from the help. The hints for Docker commands are in `docker_hints`.
+Aliases are hidden from the help. `stackd.cli.guesses` translates the commands of other tools.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Group(click.Group):
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         word = args[0]
-        if word.startswith("-") or self.get_command(ctx, word) is not None:
+        if ctx.resilient_parsing or word.startswith("-") or self.get_command(ctx, word) is not None:
             return super().resolve_command(ctx, args)
         raise self._unknown_command_error(ctx, word, args[1:])
 
@@ -41,9 +41,8 @@ class Group(click.Group):
         """Return the usage error for an unknown command, with a suggestion if there is one."""
         from stackd.cli.core.docker_hints import find_docker_hint
 
-        path = ctx.command_path.split()[1:]
-        if (docker_hint := find_docker_hint((*path, word), rest)) is not None:
-            return NoSuchCommand(docker_hint.why, docker_hint.hint)
+        if docker_hint := find_docker_hint((*ctx.command_path.split()[1:], word), rest):
+            return NoSuchCommand(*docker_hint)
         if matches := list(_find_subcommands(word, ctx.find_root())):
             commands = (f"`{shlex.join((*command, *rest))}`" for command in matches)
             return NoSuchCommand(f"No such command {word!r}.", f"did you mean {' or '.join(commands)}?")
@@ -102,6 +101,21 @@ class SectionedGroup(LazyGroup):
                 formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
 
 
+def find_command(root: click.Group, words: Sequence[str]) -> tuple[click.Command, int]:
+    """Return the command that the first words name, and the number of those words."""
+    command: click.Command = root
+    for depth, word in enumerate(words):
+        found = command.get_command(click.Context(command), word) if isinstance(command, click.Group) else None
+        if found is None:
+            return command, depth
+        command = found
+    return command, len(words)
+
+
+def options_of(command: click.Command) -> dict[str, click.Option]:
+    return {name: one for one in command.params if isinstance(one, click.Option) for name in (*one.opts, *one.secondary_opts)}
+
+
 def _find_subcommands(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:
     """Yield the full command line of each subcommand called `word`; for example, `stackd service scale` for "scale"."""
     assert isinstance(root.command, click.Group)
@@ -112,4 +126,4 @@ def _find_subcommands(word: str, root: click.Context) -> Iterator[tuple[str, str
 
 
 def _closest_match(word: str, known: list[str]) -> str | None:
-    return next(iter(difflib.get_close_matches(word, known, n=1)), None)
+    return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.7)), None)

@@ -43,11 +43,11 @@ class Connect(Protocol):
     def __call__(self, *hosts: str, material: TlsMaterial | None = None) -> Daemon: ...
 
 
-def connect(*hosts: str, material: TlsMaterial | None = None) -> Daemon:
+def connect(*hosts: str, material: TlsMaterial | None = None, timeout_seconds: float | None = None) -> Daemon:
     """Create a daemon client. gRPC is imported here rather than at startup."""
     from stackd.api.transport.client import Client
 
-    return Client(*hosts, material=material)
+    return Client(*hosts, material=material, timeout_seconds=timeout_seconds)
 
 
 def _now() -> Instant:
@@ -70,6 +70,7 @@ class Invocation:
     output: str = "table"
     attended: bool = False
     columns: int = 0
+    arguments: tuple[str, ...] = ()
     _destinations: dict[tuple[str, str], Destination] = field(default_factory=dict, init=False)
     _session: OidcSession | None = field(default=None, init=False)
 
@@ -152,6 +153,13 @@ class Invocation:
         if key not in self._destinations:
             self._destinations[key] = choose_destination(self.environment, *key)
         return self._destinations[key]
+
+    @property
+    def shown_arguments(self) -> list[str]:
+        """Return the command line for use in a hint, without a user token."""
+        from stackd.api.transport.contexts import TOKEN_PREFIX
+
+        return [f"{one.partition(TOKEN_PREFIX)[0]}TOKEN" if TOKEN_PREFIX in one else one for one in self.arguments]
 
     def describe_cluster(self) -> str:
         """Name the selected cluster for people, without revealing a token."""

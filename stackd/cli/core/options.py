@@ -302,6 +302,16 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
+def path_arguments(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Let a command take the paths of `file_options` as arguments, too."""
+
+    @functools.wraps(command)
+    def wrapper(*args: Any, paths: tuple[str, ...], more_paths: tuple[str, ...] | None, **given: Any) -> Any:
+        return command(*args, paths=(*(paths or ()), *(more_paths or ())), **given)
+
+    return click.argument("more_paths", nargs=-1, metavar="[PATH]...", type=click.Path(readable=False))(wrapper)
+
+
 def override_option(command: Decorated) -> Decorated:
     """Add the `--override` flag, which lets a command change an object by hand even though it is kept in sync with a git
     repository or directory.
@@ -322,11 +332,12 @@ def in_place_option(command: Decorated) -> Decorated:
     )(command)
 
 
-def reject_option(why: str) -> Any:
-    """Return a click callback that rejects an unsupported Docker option with the given explanation."""
+@dataclass(frozen=True, slots=True)
+class RejectedOption:
+    """A click callback that rejects an unsupported Docker option with an explanation."""
 
-    def refuse(ctx: click.Context, param: click.Parameter, value: object) -> None:
+    why: str
+
+    def __call__(self, ctx: click.Context, param: click.Parameter, value: object) -> None:
         if value:
-            raise click.UsageError(f"{param.opts[0]}: {why}", ctx)
-
-    return refuse
+            raise click.UsageError(f"{param.opts[0]}: {self.why}", ctx)

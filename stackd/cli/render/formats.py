@@ -12,7 +12,7 @@ import msgspec
 from stackd.api.views import API_VERSION, WarningView
 from stackd.base import truncation
 from stackd.base.control_characters import escape_line
-from stackd.cli.render.width import COLUMNS, narrow_table, wrap
+from stackd.cli.core.width import COLUMNS, narrow_table, wrap
 
 _GAP = "   "
 

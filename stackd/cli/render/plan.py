@@ -15,10 +15,10 @@ from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
+from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
-from stackd.cli.render.width import wrap
 from stackd.cli.stack_files import StackFile
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables

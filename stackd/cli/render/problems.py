@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from stackd.api.views import ProblemView, StatusView
 from stackd.base.time import Instant
+from stackd.cli.core.width import wrap
 from stackd.cli.render.humanize import SHORT_ID, ago
-from stackd.cli.render.width import wrap
 
 MAX_SHOWN = 10
 """Maximum number of problems, and separately of warnings, that `stackd status` prints."""

@@ -11,8 +11,8 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.core.results import report
 from stackd.cli.render.problems import problem_lines
+from stackd.cli.render.results import report
 from stackd.cli.wait.progress import NullProgress, create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 

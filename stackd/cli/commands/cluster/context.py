@@ -19,9 +19,9 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document, format_details, table
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.results import report, result_option
 from stackd.util.files import write_atomic
 from stackd.util.input_files import read_limited, read_path
 

@@ -26,9 +26,9 @@ from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.sources.git_options import absolute_location, check_repository, repository_options
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, local_host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
+from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.values import Availability, Role

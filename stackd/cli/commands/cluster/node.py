@@ -25,12 +25,12 @@ from stackd.cli.core.confirm import ask, confirm
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.lists import print_list, print_tasks, services_of
 from stackd.cli.render.node_loss import shortfall_table
 from stackd.cli.render.nodes import format_node, node_table
+from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState, is_terminal

@@ -18,8 +18,8 @@ from stackd.cli.commands.cluster.unlock import read_unlock_key
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST, EXECUTOR
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import address_options, example
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.humanize import count
+from stackd.cli.render.results import report, result_option
 
 T = TypeVar("T")
 

@@ -12,9 +12,9 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.cluster import format_unlock_key
 from stackd.cli.render.formats import document
+from stackd.cli.render.results import report, result_option
 
 
 @click.command(epilog=example("stackd cluster unlock", "stackd cluster unlock < unlock-key"))

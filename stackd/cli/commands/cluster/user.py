@@ -9,7 +9,7 @@ from stackd.cli.commands.cluster import ca
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
-from stackd.cli.core.results import report, result_option
+from stackd.cli.render.results import report, result_option
 
 
 @click.group(cls=Group, aliases={"create": "add"}, epilog=example("stackd user ls", "stackd user add ann --role deployer"))

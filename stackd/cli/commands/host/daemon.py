@@ -12,7 +12,7 @@ from stackd.base.errors import Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.confirm import confirm, yes_option
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import DURATION, example, host_option, normalize_host_paths, output_option, reject_option
+from stackd.cli.core.options import DURATION, RejectedOption, example, host_option, normalize_host_paths, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.util.build_commit import build_commit
@@ -55,9 +55,9 @@ _LOG_LEVEL = click.option(
     "--file",
     hidden=True,
     expose_value=False,
-    callback=reject_option("use `stackd apply -f FILE` to deploy a single file"),
+    callback=RejectedOption("use `stackd apply -f FILE` to deploy a single file"),
 )
-@click.option("-d", "--detach", is_flag=True, hidden=True, expose_value=False, callback=reject_option(_FOREGROUND_HINT))
+@click.option("-d", "--detach", is_flag=True, hidden=True, expose_value=False, callback=RejectedOption(_FOREGROUND_HINT))
 @click.option("--git", metavar="URL", help="Sync from a git repository instead of a directory.")
 @click.option("--ref", default="", metavar="REF", help="Git branch, tag or commit (default: HEAD).")
 @click.option("--path", default="", metavar="PATH", help="Directory inside the repository.")

@@ -41,10 +41,10 @@ from stackd.cli.commands.images.set_image import set_image
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.results import report, result_option
 
 if TYPE_CHECKING:
     from stackd.base.time import Instant

@@ -12,10 +12,10 @@ from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.results import report, result_option
 from stackd.images.logins import RegistryLogin
 
 

@@ -15,7 +15,7 @@ from stackd.base.errors import NotFound
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, override_option, wait_options
-from stackd.cli.core.results import report, result_option
+from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.service_change import change_services
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind

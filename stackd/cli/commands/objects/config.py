@@ -17,10 +17,10 @@ from stackd.cli.commands.objects.arguments import (
 )
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import config_table, format_config
+from stackd.cli.render.results import report, result_option
 from stackd.spec.files import MAX_CONFIG_BYTES
 from stackd.spec.stack import ExternalKind
 

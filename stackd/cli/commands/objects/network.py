@@ -23,10 +23,10 @@ from stackd.cli.commands.objects.arguments import find_by_name_or_id, label_opti
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_network, network_node_table, network_table
+from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 

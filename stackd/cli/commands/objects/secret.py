@@ -19,10 +19,10 @@ from stackd.cli.commands.objects.sops import edit, encrypt, keygen
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_secret, secret_table
+from stackd.cli.render.results import report, result_option
 from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind
 

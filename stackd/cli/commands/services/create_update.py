@@ -22,8 +22,9 @@ from stackd.cli.commands.services.option_table import (
     update_options,
 )
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import example, host_option, override_option, reject_option, wait_options
-from stackd.cli.core.results import result_option
+from stackd.cli.core.options import RejectedOption, example, host_option, override_option, wait_options
+from stackd.cli.render.results import result_option
+from stackd.cli.targets import Needs, complete_target, resolving
 from stackd.cli.wait.service_change import change_services
 
 _REGISTRY_AUTH_HINT = "not needed; run `stackd registry login HOST` to log in all nodes"
@@ -31,7 +32,7 @@ _MAX_CONCURRENT_HINT = "not supported; all tasks of a job start at once"
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 
 _LOGIN = click.option(
-    "--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=reject_option(_REGISTRY_AUTH_HINT)
+    "--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=RejectedOption(_REGISTRY_AUTH_HINT)
 )
 _QUIET = click.option("-q", "--quiet", is_flag=True, help="Suppress progress output.")
 _NO_RESOLVE_IMAGE = click.option(
@@ -59,7 +60,7 @@ _NO_RESOLVE_IMAGE = click.option(
 )
 @click.option("--print-stack", is_flag=True, help="Print the equivalent stack file instead of creating the service.")
 @_LOGIN
-@click.option("--max-concurrent", hidden=True, expose_value=False, callback=reject_option(_MAX_CONCURRENT_HINT))
+@click.option("--max-concurrent", hidden=True, expose_value=False, callback=RejectedOption(_MAX_CONCURRENT_HINT))
 @_NO_RESOLVE_IMAGE
 @_QUIET
 @wait_options
@@ -153,7 +154,7 @@ def _fill_from_environment(entries: Sequence[str], invocation: Invocation) -> li
         "stackd service update hello_web --force",
     ),
 )
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @click.option("--image", metavar="IMAGE", help="Service image.")
 @click.option("--args", metavar="COMMAND", help="Service command arguments.")
 @click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks.")
@@ -178,12 +179,13 @@ def _fill_from_environment(entries: Sequence[str], invocation: Invocation) -> li
     is_flag=True,
     hidden=True,
     expose_value=False,
-    callback=reject_option("not supported; use `stackd service rollback NAME`"),
+    callback=RejectedOption("not supported; use `stackd service rollback NAME`"),
 )
 @override_option
 @wait_options
 @result_option
 @host_option
+@resolving(Needs.EXACT_SERVICE, "name")
 @pass_invocation
 def update(
     invocation: Invocation,

@@ -13,8 +13,9 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.time_options import SINCE, since_ns
+from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import json_line, list_document
-from stackd.cli.render.width import wrap
+from stackd.cli.targets import Resolver, complete_target
 
 DEFAULT_LIMIT = 100
 EVENTS_MAX = 1_000
@@ -32,6 +33,7 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
         "stackd events --audit -o jsonl",
     )
 )
+@click.argument("name", metavar="[STACK|SERVICE]", required=False, shell_complete=complete_target)
 @click.option("-f", "--follow", is_flag=True, help="Stream new events.")
 @click.option("--stack", default="", metavar="NAME", help="Only show events of this stack.")
 @click.option("--since", type=SINCE, help="Only show events since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
@@ -52,6 +54,7 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
 @pass_invocation
 def events(
     invocation: Invocation,
+    name: str | None,
     follow: bool,
     stack: str,
     since: Duration | datetime | None,
@@ -61,16 +64,21 @@ def events(
 ) -> None:
     """Show cluster events.
 
-    `-o jsonl` prints one JSON object per line, and so does `-o json` with --follow.
+    `-o jsonl` prints one JSON object per line, and so does `-o json` with --follow. For a service, --limit counts the events of
+    its stack.
     """
     limit_given = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
     is_export = invocation.output == "jsonl"
     if not limit_given and (since is not None or is_export):
         limit = AUDIT_EVENTS_MAX if audit else EVENTS_MAX
     begin = since_ns(since, invocation.now())
-    request = EventsRequest(after=after, limit=limit, follow=follow, stack=stack, audit=audit)
+    if name is not None and stack:
+        raise click.UsageError("specify either a name or --stack, not both")
     with invocation.daemon() as daemon:
-        stream = (event for event in daemon.stream(EVENTS, request) if not begin or _is_since(event, begin))
+        target = None if name is None else Resolver(daemon).require(name)
+        request = EventsRequest(after=after, limit=limit, follow=follow, stack=target.stack if target else stack, audit=audit)
+        selected = (event for event in daemon.stream(EVENTS, request) if target is None or target.covers(event.subject))
+        stream = (event for event in selected if not begin or _is_since(event, begin))
         if invocation.as_json and not follow:
             click.echo(list_document("EventList", stream))
             return

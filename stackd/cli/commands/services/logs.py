@@ -18,12 +18,14 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.commands.host.local_view import local_option, or_local_view
+from stackd.cli.core.errors import NoSuchCommand
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.render.formats import json_line
+from stackd.cli.targets import Needs, Resolver, Target, complete_target, hint_with, resolving
 from stackd.util.line_pattern import LinePattern
 
 
@@ -34,10 +36,11 @@ from stackd.util.line_pattern import LinePattern
         "stackd logs shop --since 2d --until 1d --grep 'KeyError|timed out'",
     )
 )
-@click.argument("name", metavar="SERVICE|STACK|TASK")
+@click.argument("first", required=False, metavar="[SERVICE|STACK|TASK]", shell_complete=complete_target)
+@click.argument("more", nargs=-1, shell_complete=complete_target)
 @click.option("-f", "--follow", is_flag=True, help="Follow log output.")
 @click.option(
-    "--tail", type=click.IntRange(min=0), metavar="N", help="Number of lines to show from the end of each task's log."
+    "-n", "--tail", type=click.IntRange(min=0), metavar="N", help="Number of lines to show from the end of each task's log."
 )
 @click.option("--since", type=SINCE, help="Only show lines since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
 @click.option("--until", type=SINCE, help="Only show lines up to a relative time (10m) or a timestamp.")
@@ -47,10 +50,12 @@ from stackd.util.line_pattern import LinePattern
 @local_option
 @output_option("table", "json")
 @host_option
+@resolving(Needs.ANY, "first")
 @pass_invocation
 def logs(
     invocation: Invocation,
-    name: str,
+    first: str | None,
+    more: tuple[str, ...],
     follow: bool,
     tail: int | None,
     since: Duration | datetime | None,
@@ -62,10 +67,15 @@ def logs(
 ) -> None:
     """Show the logs of a service, stack or task.
 
-    Specify a service or a stack by its name, or a task by ID or ID prefix. If a service and a stack have the same name, the
-    service is shown. The logs of removed tasks, services and stacks are included for as long as the nodes keep them (see
-    `stackd cluster update`). --tail counts the lines that the other options select. JSON output has one object per log line.
+    Several names must belong to one stack, and a cluster with one stack needs none. If a service and a stack have the same
+    name, the service is shown. The logs of removed tasks, services and stacks are included for as long as the nodes keep them
+    (see `stackd cluster update`). --tail counts the lines that the other options select. JSON output has one object per log
+    line.
     """
+    names = () if first is None else (first, *more)
+    if local and len(names) != 1:
+        raise click.UsageError("--local needs exactly one name")
+    name, parts = _select(invocation, names)
     now = invocation.now()
     request = LogsRequest(
         name=name,
@@ -82,7 +92,8 @@ def logs(
 
     def show(blocks: Iterable[Sequence[LogLineView]]) -> None:
         for block in blocks:
-            for is_error, lines in groupby(block, printer.is_error):
+            wanted = [line for line in block if line.warning or any(one.covers(line.task) for one in parts)] if parts else block
+            for is_error, lines in groupby(wanted, printer.is_error):
                 click.echo("\n".join(map(printer.text, lines)), file=None if invocation.as_json else raw_stream(err=is_error))
 
     def show_local() -> None:
@@ -98,6 +109,21 @@ def logs(
         with or_local_view(invocation, show_local):  # only at the start, so that no line is printed twice
             show(islice(blocks, 1))
         show(blocks)
+
+
+def _select(invocation: Invocation, names: tuple[str, ...]) -> tuple[str, list[Target]]:
+    """Return the name whose logs to request and, if only some of them are wanted, those parts."""
+    if len(names) == 1:
+        return names[0], []
+    with invocation.daemon() as daemon:
+        resolver = Resolver(daemon)
+        parts = resolver.require_all(names)
+        stacks = sorted({one.stack for one in parts}) or resolver.stacks
+    if len(stacks) == 1 and stacks[0] and (not parts or resolver.require(stacks[0]).is_stack):
+        return stacks[0], parts
+    if parts:
+        raise click.UsageError("several names must belong to one stack; run the command once for each")
+    raise NoSuchCommand("name a stack, a service or a task", hint_with("", stacks))
 
 
 def _checked_pattern(pattern: str, *, ignore_case: bool) -> str:

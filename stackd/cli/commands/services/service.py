@@ -18,9 +18,9 @@ from stackd.api.control.service import (
     NameRequest,
     PauseRequest,
     ScaleRequest,
-    ServiceDetail,
 )
-from stackd.api.views import ServiceView
+from stackd.api.views import ServiceView, TaskView
+from stackd.base.errors import NotFound
 from stackd.base.numbers import whole_number
 from stackd.base.time import Duration
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_tasks
@@ -29,10 +29,11 @@ from stackd.cli.commands.services.logs import logs
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option, wait_options
-from stackd.cli.core.results import report, result_option
-from stackd.cli.render.formats import document
+from stackd.cli.render.formats import document, list_document
 from stackd.cli.render.lists import print_services, print_tasks, services_of
+from stackd.cli.render.results import report, result_option
 from stackd.cli.render.services import format_service
+from stackd.cli.targets import Needs, Resolver, complete_target, fetch_each, names_for, resolving
 from stackd.cli.wait.service_change import change_services
 
 
@@ -59,7 +60,7 @@ def ls(invocation: Invocation, stack: str) -> None:
 
 
 @service.command(epilog=example("stackd service ps hello_web", "stackd service ps hello_web --no-trunc"))
-@click.argument("names", nargs=-1, required=True)
+@click.argument("names", nargs=-1, required=True, shell_complete=complete_target)
 @click.option("--no-history", is_flag=True, help="Hide finished tasks.")
 @click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
@@ -72,13 +73,21 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
     marked with \_.
     """
     with invocation.daemon() as daemon:
-        tasks = [task for name in names for task in daemon.call(TASKS, ListRequest(service=name, history=not no_history)).items]
+        tasks = _tasks_of(daemon, names, history=not no_history)
         found = services_of(daemon, tasks)
     print_tasks(invocation, tasks, found, no_trunc=no_trunc)
 
 
+def _tasks_of(daemon: Daemon, names: tuple[str, ...], *, history: bool) -> list[TaskView]:
+    tasks: list[TaskView] = []
+    for name in names:
+        lists, target = fetch_each(daemon, name, lambda one: daemon.call(TASKS, ListRequest(service=one, history=history)))
+        tasks += (task for one in lists for task in one.items if not (target and target.task) or task.name == target.name)
+    return tasks
+
+
 @click.command("ps", epilog=example("stackd ps", "stackd ps --all shop_web"))
-@click.argument("names", nargs=-1)
+@click.argument("names", nargs=-1, shell_complete=complete_target)
 @click.option("-a", "--all", "history", is_flag=True, help="Also show finished tasks.")
 @local_option
 @click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
@@ -88,30 +97,33 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 def list_running_tasks(invocation: Invocation, names: tuple[str, ...], history: bool, local: bool, no_trunc: bool) -> None:
     """List running tasks in the cluster.
 
-    With NAMES, only lists the tasks of those services. `stackd service ps` also shows previous tasks.
+    With NAMES, only lists the tasks of those stacks or services. `stackd service ps` also shows previous tasks.
     """
     show_local = partial(print_local_tasks, invocation, names, history=history)
     if local:
         show_local()
         return
     with or_local_view(invocation, show_local), invocation.daemon() as daemon:
-        tasks = [
-            task for name in names or ("",) for task in daemon.call(TASKS, ListRequest(service=name, history=history)).items
-        ]
+        tasks = _tasks_of(daemon, names or ("",), history=history)
         found = services_of(daemon, tasks)
     print_tasks(invocation, tasks, found, no_trunc=no_trunc)
 
 
 @service.command(epilog=example("stackd service inspect hello_web", "stackd service inspect hello_web -o json"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show detailed information about a service."""
+    """Show detailed information about a service, or all services of a stack."""
     with invocation.daemon() as daemon:
-        detail: ServiceDetail = daemon.call(INSPECT, NameRequest(name=name))
-    click.echo(document("Service", detail) if invocation.as_json else format_service(detail, invocation.now()))
+        details, target = fetch_each(daemon, name, lambda one: daemon.call(INSPECT, NameRequest(name=one)))
+    if invocation.as_json:
+        click.echo(
+            list_document("ServiceDetailList", details) if target and target.is_stack else document("Service", details[0])
+        )
+    else:
+        click.echo("\n\n".join(format_service(one, invocation.now()) for one in details))
 
 
 @service.command(epilog=example("stackd service scale work_worker=5"))
@@ -120,6 +132,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @wait_options
 @result_option
 @host_option
+@resolving(Needs.SERVICE, "targets", before="=")
 @pass_invocation
 def scale(invocation: Invocation, targets: tuple[str, ...], override: bool, detach: bool, timeout: Duration) -> None:
     """Scale one or more replicated services."""
@@ -142,11 +155,12 @@ def _scale_target(text: str) -> tuple[str, int]:
 
 
 @service.command(epilog=example("stackd service rollback hello_web"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @override_option
 @wait_options
 @result_option
 @host_option
+@resolving(Needs.SERVICE, "name")
 @pass_invocation
 def rollback(invocation: Invocation, name: str, override: bool, detach: bool, timeout: Duration) -> None:
     """Revert a service to its previous spec."""
@@ -157,9 +171,10 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
 
 
 @service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @result_option
 @host_option
+@resolving(Needs.SERVICE, "name")
 @pass_invocation
 def pause(invocation: Invocation, name: str) -> None:
     """Pause the rollout of a service, or the schedule of a job.
@@ -171,9 +186,10 @@ def pause(invocation: Invocation, name: str) -> None:
 
 
 @service.command(epilog=example("stackd service resume hello_web"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @result_option
 @host_option
+@resolving(Needs.SERVICE, "name")
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
     """Resume a paused rollout or schedule, or continue after a canary.
@@ -194,7 +210,7 @@ def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
 
 
 @service.command(epilog=example("stackd service rm hello_web --override"))
-@click.argument("names", nargs=-1, required=True)
+@click.argument("names", nargs=-1, required=True, shell_complete=complete_target)
 @override_option
 @result_option
 @host_option
@@ -206,5 +222,11 @@ def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
     """
     with invocation.daemon() as daemon:
         for name in names:
-            daemon.call(REMOVE_SERVICE, NameRequest(name=name, override=override))
+            try:
+                daemon.call(REMOVE_SERVICE, NameRequest(name=name, override=override))
+            except NotFound:
+                if (target := Resolver(daemon).find(name)) is None:
+                    raise
+                (exact,) = names_for(Needs.EXACT_SERVICE, name, target)
+                daemon.call(REMOVE_SERVICE, NameRequest(name=exact, override=override))
             report(name)

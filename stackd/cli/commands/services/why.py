@@ -10,10 +10,11 @@ from stackd.api.control.why import WHY, StepView, WaitingView, WhyRequest, WhyVi
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.render.formats import document, table
+from stackd.cli.core.width import wrap
+from stackd.cli.render.formats import document, list_document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.problems import problem_lines
-from stackd.cli.render.width import wrap
+from stackd.cli.targets import complete_target, fetch_each
 
 NODES_SHOWN = 20
 """Maximum number of nodes that `stackd why` lists as unable to run a pending task. Those closest to qualifying come first. `-o
@@ -22,19 +23,22 @@ json` includes all nodes.
 
 
 @click.command(epilog=example("stackd why shop_web", "stackd why shop_web.3", "stackd why shop_web -o json"))
-@click.argument("name", metavar="SERVICE|TASK")
+@click.argument("name", metavar="SERVICE|TASK", shell_complete=complete_target)
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def why(invocation: Invocation, name: str) -> None:
-    """Explain the state of a service or task.
+    """Explain the state of a stack, service or task.
 
     For a pending task, shows why each node was rejected and the smallest change that would let it run. For other tasks, shows
     why they were started, restarted, moved or replaced.
     """
     with invocation.daemon() as daemon:
-        found = daemon.call(WHY, WhyRequest(name=name))
-    click.echo(document("Why", found) if invocation.as_json else format_why(found, invocation.now()))
+        found, target = fetch_each(daemon, name, lambda one: daemon.call(WHY, WhyRequest(name=one)), by_task=True)
+    if invocation.as_json:
+        click.echo(list_document("WhyList", found) if target and target.is_stack else document("Why", found[0]))
+    else:
+        click.echo("\n\n".join(format_why(one, invocation.now()) for one in found))
 
 
 def format_why(found: WhyView, now: Instant) -> str:

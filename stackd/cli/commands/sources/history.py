@@ -20,6 +20,7 @@ from stackd.cli.render.formats import document, format_details, table, truncate
 from stackd.cli.render.humanize import ago, count
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.plan import plan_text
+from stackd.cli.targets import Resolver, complete_target
 
 DEFAULT_LIMIT = 20
 _REVISION = 12
@@ -27,7 +28,7 @@ _SUBJECT = 60
 
 
 @click.command(epilog=example("stackd history", "stackd history 8c0d2e1f", "stackd history --source main -o json"))
-@click.argument("revision", default="")
+@click.argument("revision", default="", metavar="[REVISION|STACK]", shell_complete=complete_target)
 @click.option("--source", default="", metavar="NAME", help="Only list the deployed revisions of this git source.")
 @click.option(
     "--limit", type=click.IntRange(min=1), default=DEFAULT_LIMIT, show_default=True, help="Maximum number of revisions."
@@ -38,12 +39,17 @@ _SUBJECT = 60
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
     """List recent revisions, or show the changes of one.
 
-    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too. For a commit that is waiting to be
-    deployed, the changes that it would make are shown.
+    REVISION is a commit hash or prefix; a stack or service lists the revisions of that stack. Rejected and superseded commits
+    are listed too. For a commit that is waiting to be deployed, the changes that it would make are shown.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
-        one = _find_revision(found, revision) if revision else None
+        try:
+            one = _find_revision(found, revision) if revision else None
+        except NotFound:
+            if (target := Resolver(daemon).find(revision)) is None:
+                raise
+            one, found = None, tuple(other for other in found if target.stack in other.stacks)[:limit]
         is_newest = one is not None and one is next(other for other in found if other.source == one.source)
         waits = one is not None and (one.result == "waiting" or (bool(one.left) and is_newest))
         plan = waiting_plan(daemon, one.source, one.commit) if one is not None and waits else None

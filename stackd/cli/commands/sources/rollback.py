@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import click
 import msgspec
@@ -18,7 +20,7 @@ from stackd.api.control.revisions import (
     RollbackRevisionRequest,
     RollbackRevisionResponse,
 )
-from stackd.api.control.service import SERVICES, ListRequest
+from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
@@ -30,6 +32,7 @@ from stackd.cli.core.options import example, host_option, output_option, wait_op
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import plan_text
+from stackd.cli.targets import Resolver, Target, hint_with, source_of
 from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
@@ -57,8 +60,12 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     with invocation.daemon() as daemon:
         try:
             found = daemon.call(DIFF, DiffRequest(before=before, after=after))
-        except NotFound:
+        except NotFound as error:
             if after or not before or (source := waiting_source(daemon, before)) is None:
+                if (target := Resolver(daemon).find(before)) is not None:
+                    owner = source_of(daemon, target)
+                    pending = f"stackd plan --source {owner}" if owner else "stackd plan ."
+                    error.hint = f"run `{pending}` for pending changes, or `stackd history {target.stack}` for past ones"
                 raise
             plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, commit=source.seen))
             click.echo(document("Plan", plan) if invocation.as_json else plan_text(plan))
@@ -108,7 +115,7 @@ def rollback(
     revision until it has a newer commit, or until `stackd source resume`. Volumes are not changed.
     """
     request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
-    with invocation.daemon() as daemon:
+    with invocation.daemon() as daemon, _hinting_at_owner(daemon, revision):
         if dry_run:
             preview = daemon.call(PREVIEW_ROLLBACK, request)
             click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(preview))
@@ -132,6 +139,29 @@ def rollback(
         click.echo(document("RollbackResult", {"changed": done.changed, "left": done.left, "revision": done.revision}))
     elif not detach:
         click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
+
+
+@contextmanager
+def _hinting_at_owner(daemon: Daemon, name: str) -> Iterator[None]:
+    """Suggest the right rollback if a revision's name is that of a stack or service. It may change other stacks too."""
+    try:
+        yield
+    except NotFound as error:
+        if (target := Resolver(daemon).find(name)) is None:
+            raise
+        if source := source_of(daemon, target):
+            error.hint = f"this rolls back all stacks of its source: {hint_with(name, [f'--source={source}'])}"
+        elif not target.is_stack:
+            error.hint = f"run `stackd service rollback {target.service_names[0]}`"
+        elif earlier := [one.id for one in _revisions_of(daemon, target)[1:] if one.result == "converged"]:
+            error.hint = hint_with(name, earlier[:1])
+        else:
+            error.hint = f"{target.name} has no earlier revision that worked; see `stackd history {target.name}`"
+        raise
+
+
+def _revisions_of(daemon: Daemon, target: Target) -> list[RevisionView]:
+    return [one for one in daemon.call(HISTORY, HistoryRequest(limit=0)).items if target.stack in one.stacks]
 
 
 def _confirmed(

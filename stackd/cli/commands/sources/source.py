@@ -29,9 +29,9 @@ from stackd.cli.commands.sources.git_options import absolute_location, repositor
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DurationType, example, host_option, output_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.results import report, result_option
 from stackd.cli.render.sources import format_source, source_table
 from stackd.gitops.credentials import NO_CREDENTIALS
 from stackd.gitops.git_hints import hint_for_git_error

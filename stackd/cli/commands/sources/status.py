@@ -18,11 +18,12 @@ from stackd.base.time import Duration, Instant
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_status
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
+from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks, problem_lines
 from stackd.cli.render.sources import skipped_files, source_row
-from stackd.cli.render.width import wrap
+from stackd.cli.targets import Resolver, Target, complete_target, hint_with, source_of
 from stackd.cli.wait.commit import describe_commit, sync_commit
 from stackd.cli.wait.sources import wait_for_sources
 from stackd.cli.wait.urls import fetch_urls, url_lines
@@ -31,20 +32,52 @@ _REVISION = 12
 _MESSAGE = 80
 
 
-@click.command(epilog=example("stackd status", "stackd status -o json"))
+@click.command(epilog=example("stackd status", "stackd status shop", "stackd status -o json"))
+@click.argument("name", metavar="[STACK|SERVICE]", required=False, shell_complete=complete_target)
 @local_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def status(invocation: Invocation, local: bool) -> None:
-    """Show the sync status and health of sources and stacks."""
+def status(invocation: Invocation, name: str | None, local: bool) -> None:
+    """Show the sync status and health of sources and stacks.
+
+    With a name, only that stack, or the stack of that service, is shown.
+    """
     show_local = partial(print_local_status, invocation)
     if local:
+        if name is not None:
+            raise click.UsageError(f"--local shows the whole node; use `stackd ps --local {name}`")
         show_local()
         return
     with or_local_view(invocation, show_local), invocation.daemon() as daemon:
         found = daemon.call(STATUS, Empty())
+        if name is not None:
+            target = Resolver(daemon).require(name)
+            found = _status_of_stack(found, target)
+    if not (invocation.as_json or invocation.is_local):
+        click.echo(f"Connection {invocation.describe_cluster()}")
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _status_of_stack(whole: StatusView, target: Target) -> StatusView:
+    """Leave out the other stacks and their sources. Problems of nodes stay, because they may be the cause."""
+    from stackd.manager.core.status_summary import summarize_status  # on demand: it imports the engine
+
+    stacks = tuple(one for one in whole.stacks if one.name == target.stack)
+    owners, services = {one.source for one in stacks}, set(target.service_names)
+    sources = tuple(one for one in whole.sources if one.name in owners)
+    problems = tuple(one for one in whole.problems or () if one.stack in ("", target.stack) and one.source in ("", *owners))
+    held_back = tuple(one for one in whole.held_back if one == target.stack)
+    return msgspec.structs.replace(
+        whole,
+        stacks=stacks,
+        sources=sources,
+        problems=None if whole.problems is None else problems,
+        held_back=held_back,
+        names=tuple(one for one in whole.names if one.service in services),
+        newer_images=tuple(one for one in whole.newer_images if not services.isdisjoint(one.services)),
+        **summarize_status(stacks, sources, problems, held_back)._asdict(),
+    )
 
 
 @click.command(
@@ -95,7 +128,15 @@ def sync(
         return
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
-        found = daemon.call(SYNC, request)
+        try:
+            found = daemon.call(SYNC, request)
+        except StackdError as error:
+            if error.code == "source.unknown" and (target := Resolver(daemon).find(source)) is not None:
+                owner = source_of(daemon, target)
+                error.hint = (
+                    hint_with(source, [owner]) if owner else f"{target.stack} has no source; run `stackd apply -f FILE`"
+                )
+            raise
         synced = {one.name: one.seen for one in found.sources}
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)

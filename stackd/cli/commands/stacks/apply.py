@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Sequence, Set
 from contextlib import nullcontext
+from dataclasses import asdict
 
 import click
 
@@ -28,6 +29,7 @@ from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.build import build_images, push_images
+from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
@@ -41,6 +43,7 @@ from stackd.cli.core.options import (
     host_option,
     in_place_option,
     output_option,
+    path_arguments,
     resolve_option,
     wait_options,
 )
@@ -59,11 +62,13 @@ from stackd.spec.key_positions import key_positions
 @click.command(
     epilog=example(
         "stackd apply -f stacks/shop/stack.yaml",
+        "stackd apply . --dry-run",
         "stackd apply -f stacks/ --timeout 5m --yes",
         "stackd apply -f compose.yaml --build",
         "stackd apply -f shop --environment preview -p shop-pr-7 --preview 3d",
     )
 )
+@path_arguments
 @file_options
 @click.option(
     "--adopt", is_flag=True, help="Take over stacks that a git source manages, or that belong to another environment."
@@ -81,7 +86,8 @@ from stackd.spec.key_positions import key_positions
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @preview_option
 @resolve_option
-@click.option("--yes", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
+@click.option("--dry-run", is_flag=True, help="Only show the changes, as `stackd plan` does.")
+@click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
 @wait_options
 @output_option("table", "json")
 @host_option
@@ -96,6 +102,7 @@ def apply(
     fail_fast: bool,
     preview: Duration,
     resolve_image: str,
+    dry_run: bool,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -109,13 +116,18 @@ def apply(
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
     if fail_fast and detach:
         raise click.UsageError("--fail-fast cannot be combined with --detach, which doesn't wait")
+    if dry_run:
+        if build or resolve_image == "never":
+            raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
+        click.get_current_context().invoke(plan_command, **asdict(selection), adopt=adopt, in_place=in_place, preview=preview)
+        return
     files = read_stacks(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
     started, stacks = time.monotonic(), {file.spec.name for file in files}
     urls: Sequence[UrlView] = ()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
-        dry_run = PlanRequest(
+        plan_request = PlanRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
             adopt=adopt,
@@ -125,7 +137,7 @@ def apply(
             suffix=selection.suffix,
             preview_ns=preview,
         )
-        plan = _plan(daemon, files, dry_run)
+        plan = _plan(daemon, files, plan_request)
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         migration = SwarmMigration(daemon, files) if in_place else None
         if migration and detach:

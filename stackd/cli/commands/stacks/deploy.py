@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from stackd.cli.commands.stacks.apply import apply
-from stackd.cli.core.options import example, host_option, output_option, reject_option, resolve_option, wait_options
+from stackd.cli.core.options import RejectedOption, example, host_option, output_option, resolve_option, wait_options
 
 _CREDENTIALS = "not needed; run `stackd registry login HOST` to log in all nodes"
 
@@ -24,7 +24,7 @@ _CREDENTIALS = "not needed; run `stackd registry login HOST` to log in all nodes
     help="Stack file (repeatable; later files override earlier ones).",
 )
 @click.option("--prune", "yes", is_flag=True, help="Remove services that are no longer in the file, without confirmation.")
-@click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=reject_option(_CREDENTIALS))
+@click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=RejectedOption(_CREDENTIALS))
 @resolve_option
 @wait_options
 @output_option("table", "json")

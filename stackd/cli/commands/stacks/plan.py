@@ -26,7 +26,15 @@ from stackd.cli.commands.takeover.from_compose import containers_in_place, in_pl
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
+from stackd.cli.core.options import (
+    StackSelection,
+    example,
+    file_options,
+    host_option,
+    in_place_option,
+    output_option,
+    path_arguments,
+)
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.node_loss import node_loss_text
@@ -45,6 +53,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
         "stackd plan --rebuild --exit-code",
     )
 )
+@path_arguments
 @file_options
 @click.option(
     "--source", default="", metavar="NAME", help="Show what deploying the newest commit of this git source would change."

@@ -14,10 +14,11 @@ from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option
-from stackd.cli.core.results import report, result_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, human_duration, parse_instant, yes_no
 from stackd.cli.render.lists import print_services, print_tasks, services_of
+from stackd.cli.render.results import report, result_option
+from stackd.cli.targets import complete_target
 
 _COLUMNS = ("NAME", "SERVICES", "SOURCE", "SYNC", "HEALTH", "CONVERGED")
 
@@ -75,7 +76,7 @@ def _row(one: StackView) -> tuple[str, ...]:
 
 
 @stack.command(epilog=example("stackd stack services shop"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
@@ -87,7 +88,7 @@ def services(invocation: Invocation, name: str) -> None:
 
 
 @stack.command(epilog=example("stackd stack ps shop", "stackd stack ps shop --no-history -o wide"))
-@click.argument("name")
+@click.argument("name", shell_complete=complete_target)
 @click.option("--no-history", is_flag=True, help="Hide finished tasks.")
 @click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
@@ -102,7 +103,7 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 
 
 @stack.command(epilog=example("stackd stack rm shop"))
-@click.argument("names", nargs=-1, required=True)
+@click.argument("names", nargs=-1, required=True, shell_complete=complete_target)
 @override_option
 @yes_option
 @result_option

@@ -10,7 +10,7 @@ import click
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import StackSelection, example, file_options, output_option
+from stackd.cli.core.options import StackSelection, example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
@@ -29,6 +29,7 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
 @click.command(
     epilog=example("stackd validate -f stacks/", "stackd validate --git -f .", "stackd validate -f web.yaml -o github")
 )
+@path_arguments
 @file_options
 @click.option(
     "--git",

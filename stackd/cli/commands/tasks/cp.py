@@ -19,6 +19,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.commands.tasks.requests import TaskResponse, request_task
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
+from stackd.cli.targets import Needs, resolving
 from stackd.content.tar_copy import InvalidArchive, archive_base_name, pack, unpack
 
 _STAT = "X-Docker-Container-Path-Stat"
@@ -41,6 +42,7 @@ _CHUNK = 128 * 1024
 @host_option
 @click.argument("source", metavar="SERVICE|TASK:PATH|PATH")
 @click.argument("target", metavar="SERVICE|TASK:PATH|PATH")
+@resolving(Needs.SERVICE_OR_TASK, "source", "target", before=":")
 @pass_invocation
 def copy(invocation: Invocation, follow_link: bool, source: str, target: str) -> None:
     """Copy files between a task and the local host.

@@ -9,6 +9,7 @@ from stackd.api.control.exec import EXEC, ExecRequest
 from stackd.cli.commands.tasks.streams import EXIT_NOT_STARTED, relay_streams, report_end, terminal_size
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
+from stackd.cli.targets import Needs, complete_target, resolving
 
 
 @click.command(
@@ -23,8 +24,9 @@ from stackd.cli.core.options import example, host_option
 @click.option("-u", "--user", default="", help="User to run as (USER[:GROUP]; default: the task's user).")
 @click.option("-w", "--workdir", default="", metavar="DIR", help="Working directory inside the task.")
 @host_option
-@click.argument("name", metavar="SERVICE|TASK")
+@click.argument("name", metavar="SERVICE|TASK", shell_complete=complete_target)
 @click.argument("command", nargs=-1, required=True)
+@resolving(Needs.SERVICE_OR_TASK, "name")
 @pass_invocation
 def exec_(
     invocation: Invocation,
@@ -42,6 +44,8 @@ def exec_(
     The task can be on any node. For a service, its first running task is used. Exits with the command's exit code. Unless it is
     detached, the command is stopped when `stackd exec` exits.
     """
+    if command[0] in ("-i", "-t", "-it", "-ti", "-n", "-c"):
+        raise click.UsageError(f"put options before the name, as in `stackd exec -it {name} sh`")
     if command[0] == "--":  # as in `kubectl exec NAME -- COMMAND`
         command = command[1:]
     if not command:

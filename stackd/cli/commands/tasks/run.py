@@ -30,6 +30,7 @@ from stackd.cli.core.errors import EXIT_INTERRUPTED, NoSuchCommand
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option
 from stackd.cli.core.reconnect import stream_with_reconnect
+from stackd.cli.targets import Needs, complete_target, resolving
 
 _ARGUMENTS = "stackd.run.arguments"
 
@@ -85,8 +86,9 @@ def _image_hint() -> str:
     help="No effect; accepted as in `docker compose run`. A finished command is always removed.",
 )
 @host_option
-@click.argument("name", metavar="JOB|SERVICE")
+@click.argument("name", metavar="JOB|SERVICE", shell_complete=complete_target)
 @click.argument("command", nargs=-1)
+@resolving(Needs.SERVICE, "name")
 @pass_invocation
 def run(
     invocation: Invocation,

@@ -19,6 +19,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.render.formats import json_line, list_document, table
+from stackd.cli.targets import Needs, complete_target, resolving
 
 PAUSE_SECONDS = 1.0
 """Time between the measurements of --watch, each of which takes another second."""
@@ -56,11 +57,12 @@ class ServiceStats(msgspec.Struct, frozen=True, kw_only=True):
 @click.command(
     "stats", epilog=example("stackd stats", "stackd stats --watch --sort cpu", "stackd stats shop_web shop_db -o json")
 )
-@click.argument("names", nargs=-1, metavar="[SERVICE]...")
+@click.argument("names", nargs=-1, metavar="[STACK|SERVICE]...", shell_complete=complete_target)
 @click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds, until interrupted.")
 @click.option("--sort", type=click.Choice(("memory", "cpu")), help="Show the largest first (default for services: memory).")
 @output_option("table", "json")
 @host_option
+@resolving(Needs.SERVICES, "names")
 @pass_invocation
 def stats(invocation: Invocation, names: tuple[str, ...], watch: bool, sort: str | None) -> None:
     """Show the resource usage of services and their tasks.

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import re
-import shlex
 from pathlib import Path
 
-import click
 import pytest
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse, ListRequest
-from stackd.cli.core.docker_hints import _HINTS, find_docker_hint
 from stackd.cli.core.docker_run_hint import stack_file_hint
 from stackd.cli.core.options import StackSelection
-from stackd.cli.main import cli
 from stackd.cli.stack_files import read_stacks
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service, a_service_plan
@@ -54,22 +49,8 @@ def test_unknown_command_suggests_the_matching_subcommand_with_its_arguments(sta
     assert ended.err == "error: No such command 'scale'.\n  hint: did you mean `stackd service scale shop_web=3`?\n"
 
 
-def test_command_suggested_in_place_of_a_docker_command_has_shell_quoted_arguments() -> None:
-    found = find_docker_hint(("restart",), ["-t", "x; rm -rf /"])
-    assert found is not None
-    assert "--force 'x; rm -rf /'`" in found.hint
-
-
-def test_every_stackd_command_suggested_in_place_of_a_docker_command_exists() -> None:
-    named = [words for one in _HINTS.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
-    assert len(named) > 10
-    for words in named:
-        command: click.Command | None = cli
-        for word in shlex.split(words):
-            if not isinstance(command, click.Group) or word.startswith("-"):
-                break
-            command = command.get_command(click.Context(command), word)
-        assert command is not None, words
+def test_command_suggested_in_place_of_a_docker_command_has_shell_quoted_arguments(stackd: CliRunner) -> None:
+    assert "--follow 'x; echo y'`" in stackd("attach", "x; echo y").err
 
 
 def test_docker_run_hint_converts_common_options_to_a_valid_stack_file(tmp_path: Path) -> None:

@@ -3,8 +3,8 @@
 import pytest
 
 from stackd.cli.commands.sources.status import format_status
+from stackd.cli.core.width import limited_to, wrap
 from stackd.cli.render.lists import task_table
-from stackd.cli.render.width import limited_to, wrap
 from tests.support.fakes.cli_runner import NOW
 from tests.support.fakes.control_service import a_problem, a_source, a_stack, a_status, a_task
 
