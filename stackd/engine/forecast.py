@@ -25,6 +25,7 @@ from stackd.engine.admit.inputs import Input, PauseService, Reply, ReportTasks, 
 from stackd.engine.schedule.data_gate import (
     VOLUME_UNCHECKED,
 )
+from stackd.engine.slots.early_checks import first_check_delay
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.update_order import update_blockers
@@ -203,6 +204,8 @@ class ForecastRun:
         duration, service = self._timings.duration_of(operation), self._store.view.services.get(task.service_id)
         if operation is Step.WAIT and service is not None and service.settings.job_timeout_ns:
             duration = Duration(min(duration, service.settings.job_timeout_ns // 2))  # jobs are assumed to complete
+        if operation is Step.START and not task.iteration:
+            duration = Duration(duration + first_check_delay(self._store.view, task))
         return _STATE_AFTER[operation], duration
 
     def _take_due(self, now: Instant) -> list[Input]:

@@ -41,6 +41,7 @@ from stackd.engine.slots import deployed_jobs, global_service, jobs, reaper, rep
 from stackd.engine.slots.canary import check_canary, fill_canary
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
+from stackd.engine.slots.early_checks import grant_early_checks
 from stackd.engine.slots.lifecycle import advance_slot
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.rollout import count_failures
@@ -113,6 +114,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("assign", partial(assign, draft, dirty, guard))
     run_stage("placements", partial(follow_placements, draft))
     run_stage("stranded", partial(review_stranded, draft, dirty))
+    run_stage("early checks", partial(grant_early_checks, draft))
     run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))

@@ -9,6 +9,7 @@ restart. This exposes agent code that acts without checking the host first.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
@@ -76,7 +77,7 @@ class FakeController:
     def listeners(self, pid: int) -> None:
         """Return None, because simulated tasks have no sockets."""
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
         container = self._container()
         if not (container.running or self._is_started):
             await self._delay(None, 0.01, 0.2)
@@ -86,16 +87,17 @@ class FakeController:
             self._host.start(container, self._behaviour)
             container.lines.append((self._clock.now(), b"started"))
         self._is_started = True
-        await self._wait_healthy(container)
-        return _handle(container)
+        lag = self._behaviour.regular_check_seconds
+        await self._wait_healthy(container, container.healthy_at + (0.0 if early else lag))
+        return dataclasses.replace(_handle(container), is_early=early and lag > 0)
 
-    async def _wait_healthy(self, container: Container) -> None:
+    async def _wait_healthy(self, container: Container, noticed_at: float) -> None:
         """Wait until the container is healthy. Raises TaskExitedError if it exits first."""
         loop = asyncio.get_running_loop()
-        if loop.time() >= container.healthy_at:
+        if loop.time() >= noticed_at:
             return
         try:
-            async with asyncio.timeout_at(container.healthy_at):
+            async with asyncio.timeout_at(noticed_at):
                 await container.ended.wait()
         except TimeoutError:
             return

@@ -54,6 +54,8 @@ class ImageBehaviour:
     stop_seconds: float | None = None
     exit_code: int = 0
     exits_after: float | None = None
+    regular_check_seconds: float = 0.0
+    """Time from being healthy until a regular check notices it, as on Docker."""
 
 
 def behaviour_of(image: str) -> ImageBehaviour:

@@ -73,6 +73,7 @@ class TaskHandle:
     container_id: str = ""
     pid: int = 0
     image_port: int = 0
+    is_early: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,9 +134,12 @@ class Controller(Protocol):
         """
         ...
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
         """Start the task, and return when it is running and has passed its health check, if it has one. `on_oom_kills` is as
         for `wait`.
+
+        With `early`, a runtime whose first check comes late is helped with earlier ones. If the result `is_early`, another call
+        waits for a regular check.
         """
         ...
 

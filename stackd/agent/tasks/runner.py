@@ -32,6 +32,7 @@ from stackd.base.time import Clock
 from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import (
+    EarlyCheck,
     Step,
     TaskState,
     fault_state,
@@ -390,7 +391,12 @@ class TaskRunner:
             self._transition(TaskState.STARTING, "starting")
         try:
             with self._observer.watching_startup():
-                handle = await self.controller.start(self._count_oom_kills)
+                early_check = self.assignment.early_check
+                handle = await self.controller.start(self._count_oom_kills, early=early_check is not None)
+                if handle.is_early and early_check is EarlyCheck.SERVE:
+                    message = "serving, and waiting for a regular health check"
+                    self.amend(msgspec.structs.replace(self.status, serves_early=True, message=message))
+                    handle = await self.controller.start(self._count_oom_kills)
         except TaskExitedError as ended:  # it exited during startup, but still has an exit code
             await self._finish(ended.exit)
             return

@@ -22,7 +22,7 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress
@@ -69,6 +69,7 @@ class Assignment(Record):
     network_task: TaskId = TaskId("")
     has_movable_data: bool = True
     restarts: tuple[Instant, ...] = ()
+    early_check: EarlyCheck | None = None
 
     @property
     def name(self) -> str:

@@ -364,6 +364,8 @@ def explain_rollout_delay(rollout: Rollout, config: UpdateConfig, now: Instant) 
     """Describe the monitor period or update delay that a rollout is waiting for, or return ""."""
     if rollout.monitor_until > now:
         return f"monitoring the new tasks until {_format_time(rollout.monitor_until)} (monitor)"
+    if rollout.awaits_proof and rollout.proven_at > now:
+        return f"monitoring the first batch until {_format_time(rollout.proven_at)} (monitor)"
     delays = [at for at in rollout.not_before if at > now]
     left = rollout.total - rollout.done
     if config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left):

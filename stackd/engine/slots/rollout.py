@@ -161,7 +161,9 @@ def progress_deadline(view: View, rollout: Rollout, config: UpdateConfig) -> Ins
         return Instant(0)
     if not config.progress_deadline_ns or rollout.monitor_until:
         return Instant(0)
-    began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
+    began = max(
+        rollout.progress_at or rollout.started_at, *rollout.not_before, rollout.proven_at if rollout.awaits_proof else 0
+    )
     if config.order is UpdateOrder.START_FIRST:
         began = after(Instant(began), config.monitor_ns)
     began = after(Instant(began), start_period(spec_of(view, rollout.target)))

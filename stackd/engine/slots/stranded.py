@@ -20,12 +20,11 @@ from stackd.engine.slots.volumes import has_own_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes, writable_mounts
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.stack import MountType, TaskSpec
 
 
 def may_strand(view: View, task: Task) -> bool:
@@ -40,7 +39,7 @@ def is_tied_to_node(view: View, task: Task) -> bool:
     row = view.specs.get(task.spec)
     if row is None or not task.slot:
         return False
-    return bool(persistent_volumes(row.spec) or (row.spec.placement.constraints and _writes(row.spec)))
+    return bool(persistent_volumes(row.spec) or (row.spec.placement.constraints and writable_mounts(row.spec)))
 
 
 def review_stranded(draft: Draft, dirty: Dirty) -> None:
@@ -98,7 +97,7 @@ def _is_superseded(view: View, service: Service, task: Task) -> bool:
         return True
     if view.status_of(task.id).state is not TaskState.RUNNING or not has_own_data(view, service, task):
         return True
-    writes = _writes(spec_of(view, task.spec))
+    writes = writable_mounts(spec_of(view, task.spec))
     return any(
         _serves(view, other) or (writes and is_live(other) and view.status_of(other.id).state >= TaskState.ASSIGNED)
         for other in _rivals(view, task)
@@ -113,7 +112,3 @@ def _rivals(view: View, task: Task) -> list[Task]:
 
 def _serves(view: View, task: Task) -> bool:
     return task.desired is TaskState.RUNNING and view.status_of(task.id).state is TaskState.RUNNING
-
-
-def _writes(spec: TaskSpec) -> bool:
-    return any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)

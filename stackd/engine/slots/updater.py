@@ -26,6 +26,7 @@ from itertools import chain, islice
 from stackd.base.time import Instant, after
 from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.containment import for_empty_slot
+from stackd.engine.slots.early_checks import batch_size, with_proof
 from stackd.engine.slots.fill import fill_slot
 from stackd.engine.slots.fitness import Fitness, fitness_of
 from stackd.engine.slots.health import explain_rollout_delay
@@ -198,6 +199,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
             has_completed = draft.status_of(task.id).state is TaskState.COMPLETE
             if has_completed or task.id in rollout.failed or _has_stayed_up(slots, update_slot.slot, task):
                 slots.change(task, replaces="", order=None)
+                rollout = with_proof(draft, rollout, config, task)
                 counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
                 done += task.rollout == rollout.generation and not counted
     if not done:
@@ -274,11 +276,11 @@ class _UpdatePass:
         for at in (*delays, progress_deadline(draft, self._rollout, config)):
             draft.wake(at, self._service.id)
         parallelism = config.parallelism or REPLICAS_MAX
-        free = parallelism - moving - len(delays)
+        free = batch_size(draft, self._rollout, parallelism, moving) - moving - len(delays)
         waiting = [update_slot for update_slot in todo if not update_slot.moving]
         later = self._start_slots(sorted(waiting, key=lambda update_slot: (update_slot.fitness, update_slot.slot.key)), free)
         free -= len(waiting) - len(later)
-        limit = max(free, 0) + min(parallelism, LOOKAHEAD_MAX)
+        limit = max(free, 0) + (LOOKAHEAD_MAX if self._rollout.awaits_proof else min(parallelism, LOOKAHEAD_MAX))
         if waits := [
             update_slot.new
             for update_slot in update_slots

@@ -38,7 +38,7 @@ from stackd.engine.state.status import (
     VolumeBackup,
 )
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
-from stackd.engine.state.task_state import Stranded, TaskState
+from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.time_jumps import TimeJump
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
@@ -386,6 +386,7 @@ class Task(Record, tag="task"):
     """True if the task was stopped for planned work on its node, such as a drain."""
     stranded: Annotated[Stranded | None, since(7)] = None
     """Set from the task's eviction from a silent node until it is replaced or adopted."""
+    early_check: Annotated[EarlyCheck | None, since(7)] = None
 
     @property
     def key(self) -> str:

@@ -20,3 +20,7 @@ def _is_persistent(mount: Mount) -> bool:
     if mount.type is not MountType.VOLUME or not mount.source or any(word in mount.source for word in _PER_TASK_FIELDS):
         return False
     return is_node_local(mount.driver, dict(mount.driver_options))
+
+
+def writable_mounts(spec: TaskSpec) -> set[Mount]:
+    return {mount for mount in spec.container.mounts if not mount.read_only and mount.type is not MountType.TMPFS}

@@ -106,6 +106,13 @@ class TaskStatus(Record, tag="task-status"):
     """The output of the last health check of a task that is starting, or was stopped before it became healthy."""
     listeners: Annotated[tuple[ListeningSocket, ...] | None, since(7)] = None
     """The sockets of a running task, or None if they are unknown."""
+    serves_early: Annotated[bool, since(7)] = False
+    """True while a STARTING task takes traffic, because it has passed an early health check."""
+
+    @property
+    def is_ready(self) -> bool:
+        """Return True if the task can take traffic."""
+        return self.state is TaskState.RUNNING or (self.state is TaskState.STARTING and self.serves_early)
 
     @property
     def key(self) -> str:
@@ -147,6 +154,9 @@ class Rollout(Record, tag="rollout"):
     last_slot: int = 0
     sweep: bool = True
     canary: Annotated[Canary | None, since(6)] = None
+    proven_at: Annotated[Instant, since(7)] = Instant(0)
+    """The end of the first batch's monitor period, from which tasks get early checks, or 0 (`slots.early_checks`)."""
+    awaits_proof: Annotated[bool, since(7)] = False
 
     @property
     def key(self) -> str:

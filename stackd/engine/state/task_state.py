@@ -51,6 +51,14 @@ class Stranded(enum.StrEnum):
     SERVING = "serving"
 
 
+class EarlyCheck(enum.StrEnum):
+    """The effect of a health check that passes before the first regular one (`slots.early_checks`)."""
+
+    SERVE = "serve"
+    """The task gets traffic, but stays STARTING until a regular check passes."""
+    RUN = "run"
+
+
 class Step(enum.Enum):
     """The next operation that the agent performs on a task."""
 

@@ -286,6 +286,7 @@ class NodeAssignments:
             attachments=task.attachments,
             runs_image=self._runs_image(task),
             is_canary=task.is_canary,
+            early_check=task.early_check,
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,

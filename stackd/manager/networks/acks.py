@@ -21,6 +21,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.networks.endpoints import is_running
 
 
 class NodeAcks:
@@ -157,7 +158,7 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
 
 def is_stopping(view: View, task: Task) -> bool:
     """Return True if the task is running but its desired state is to stop."""
-    return task.desired > TaskState.COMPLETE and view.status_of(task.id).state is TaskState.RUNNING
+    return task.desired > TaskState.COMPLETE and is_running(view, task.id)
 
 
 def _had_routes(view: View, service_id: ServiceId) -> bool:

@@ -270,7 +270,7 @@ def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedC
 
 def is_running(view: View, id: TaskId) -> bool:
     container = view.guests.get(id)
-    return container.runs if container is not None else view.status_of(id).state is TaskState.RUNNING
+    return container.runs if container is not None else view.status_of(id).is_ready
 
 
 def takes_traffic(view: View, task: Task | AttachedContainer) -> bool:

@@ -92,7 +92,7 @@ class Since:
 
     api: tuple[int, int]
     then: Inspect
-    before: Refused
+    before: Refused | Inspect
 
 
 @dataclass(frozen=True)
@@ -246,7 +246,7 @@ def _program() -> tuple[Key, ...]:
             Since(
                 (1, 44),
                 Inspect("Config.Healthcheck.StartInterval", SECOND // 5),
-                Refused("agent.docker.unsupported", "the Docker API version is too old"),
+                Inspect("Config.Healthcheck.Test", ["CMD", "true"]),  # stackd makes the first checks itself
             ),
             timing,
             container={"healthcheck": eager},
@@ -1041,6 +1041,8 @@ def _describe(effect: Effect) -> str:
     match effect:
         case Refused():
             return f"refused: {effect.why}"
+        case Since(before=Inspect()):
+            return "yes"
         case Since():
             return f"API {effect.api[0]}.{effect.api[1]} or later"
         case Note():

@@ -28,6 +28,7 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.docker import start_gate
 from stackd.agent.executor.docker.container import TaskContainer
+from stackd.agent.executor.docker.early_checks import passes_early
 from stackd.agent.executor.docker.engine.attach import DockerAttachment
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_api import ContainerResponse
@@ -96,6 +97,8 @@ class DockerController:
         """Number of out-of-memory kills that have been reported."""
         self._may_prestart = False
         """True if the container may be started early, with its program blocked until the task is due to start."""
+        self._unannounced: ContainerInfo | None = None
+        """The container, if it was adopted before its first regular health check. It may have passed an early one."""
         self._prestart_task: asyncio.Task[None] | None = None
         self._started_container: ContainerInfo | None = None
         """The container's inspect data from when Docker last started it. Its PID and addresses stay valid while it runs."""
@@ -115,6 +118,8 @@ class DockerController:
             await self._host.container_networks.connect_and_release(self._context, container)
             if container.health in ("", "healthy"):
                 await self._announce(container)
+            elif container.health == "starting":
+                self._unannounced = container
         if not container.ended:
             return AdoptedTask(container.handle, running=True)
         return AdoptedTask(container.handle, False, await self._judge(container.exit, self._host.watch.track(container.id)))
@@ -201,7 +206,7 @@ class DockerController:
                 error,
             )
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
         """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
         Docker would restart an exited container.
         """
@@ -216,13 +221,18 @@ class DockerController:
         if container is None:
             return TaskHandle(container_id=self._container.id)
         await self._host.container_networks.connect_and_release(self._context, container)
+        is_early = False
         if container.health:
-            await self._wait_healthy(self._host.watch.track(container.id), on_oom_kills)
+            is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early=early)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
+        await self._open(container)
+        return replace(container.handle, is_early=is_early)
+
+    async def _open(self, container: ContainerInfo) -> None:
         await self._host.ports.open(self._context.id, container)
         await self._announce(container)
-        return container.handle
+        self._unannounced = None
 
     async def startup(self) -> Startup | None:
         if self._container.id and self._host.watch.track(self._container.id).health == "healthy":
@@ -291,6 +301,8 @@ class DockerController:
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         if not self._container.id and await self._container.find() is None:
             return _GONE
+        if self._unannounced is not None:
+            await self._open(self._unannounced)
         watched = self._host.watch.track(self._container.id)
         while True:
             change = watched.next_change()
@@ -522,7 +534,24 @@ class DockerController:
             if error.status != 409 or await self._container.find() is None:
                 raise
 
-    async def _wait_healthy(self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None) -> None:
+    async def _wait_ready(self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, *, early: bool) -> bool:
+        """Wait until a health check passes, and return True if it was an early one. Raises TaskExitedError."""
+        check = self._context.spec.container.healthcheck
+        start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
+        if early or start_interval:
+            checks = asyncio.create_task(passes_early(self._engine, self._container, start_interval))
+            checks.add_done_callback(lambda _: watched.notify())
+            try:
+                await self._wait_healthy(watched, on_oom_kills, lambda: checks.done() and checks.result())
+            finally:
+                checks.cancel()
+        else:
+            await self._wait_healthy(watched, on_oom_kills, lambda: False)
+        return watched.health != "healthy"
+
+    async def _wait_healthy(
+        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, has_passed_early: Callable[[], bool]
+    ) -> None:
         """Wait until the health check passes. Raises TaskExitedError if the container exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
@@ -532,7 +561,7 @@ class DockerController:
                 raise TaskExitedError(await self._exit(watched))
             if watched.health == "unhealthy" and kills_unhealthy(self._context):
                 raise TaskExitedError(await self._stop_unhealthy(watched))
-            if watched.health == "healthy":
+            if watched.health == "healthy" or has_passed_early():
                 return
             await change.wait()
 

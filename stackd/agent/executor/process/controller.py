@@ -27,6 +27,7 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import describe_failed_check, exit_of, stop_signal
+from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
@@ -37,7 +38,6 @@ from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
 from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_files, environment_of
 from stackd.agent.executor.process.freezer import freeze, thaw
-from stackd.agent.executor.process.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.logs import read_log
 from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone
@@ -151,7 +151,7 @@ class ProcessController:
         were set up when it was created.
         """
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
         monitor = self._monitor()
         if monitor is None:
             ended = self._directory.exit()

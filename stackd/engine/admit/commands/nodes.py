@@ -238,6 +238,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         oom_killed_at=reported.oom_killed_at,
         failed_check=reported.failed_check,
         listeners=reported.listeners,
+        serves_early=reported.serves_early,
     )
     draft.put(status)
     return status != before

@@ -91,10 +91,8 @@ class NetworkEndpoint:
 def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
     """Raise TaskFault if the spec needs a feature that this Docker API version or operating system lacks."""
     container = spec.container
-    check = container.healthcheck
     mounts = container.mounts
     wanted = (
-        ("healthcheck.start_interval", (1, 44), check is not None and check.start_interval_ns > 0),
         ("mac_address on several networks", (1, 44), sum(bool(one.mac_address) for one in spec.networks) > 1),
         ("annotations", (1, 43), bool(container.annotations)),
         ("a CDI device", (1, 44), any(request.driver == CDI_DRIVER for request in container.device_requests)),

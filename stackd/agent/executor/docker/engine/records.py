@@ -15,7 +15,7 @@ from stackd.base.records import Pairs
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
 from stackd.images.model import lowest_tcp_port
-from stackd.spec.stack import CONTAINER, GenericResource, Resources
+from stackd.spec.stack import CONTAINER, GenericResource, Healthcheck, Resources
 from stackd.util.timestamps import parse_timestamp
 
 UNKNOWN_CODE = -1
@@ -55,6 +55,10 @@ class ContainerInfo:
     image_port: int = 0
     json_log: str = ""
     last_probe_code: int = 0
+    check: Healthcheck | None = None
+    """The health check with the image's defaults."""
+    started_at: Instant = Instant(0)
+    last_probe_at: Instant = Instant(0)
 
     @property
     def started(self) -> bool:
@@ -109,6 +113,22 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),
         json_log=_json_log(inspected),
+        check=_health_check(config),
+        started_at=parse_timestamp(state["StartedAt"]) if "StartedAt" in state else Instant(0),
+        last_probe_at=parse_timestamp(probes[-1]["End"]) if "End" in probes[-1] else Instant(0),
+    )
+
+
+def _health_check(config: Mapping[str, Any]) -> Healthcheck | None:
+    check = config.get("Healthcheck") or {}
+    if not (test := check.get("Test")):
+        return None
+    return Healthcheck(
+        test=("CMD", *config["Shell"], *test[1:]) if test[0] == "CMD-SHELL" and config.get("Shell") else tuple(test),
+        interval_ns=check.get("Interval", 0),
+        timeout_ns=check.get("Timeout", 0),
+        start_period_ns=check.get("StartPeriod", 0),
+        start_interval_ns=check.get("StartInterval", 0),
     )
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.exit_status import stop_signal
+from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.lifecycle import service_names
 from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MonitorPlan, MountPlan, PortPlan, PrivilegesPlan
 from stackd.agent.executor.network.hosts_files import (
@@ -23,7 +24,6 @@ from stackd.agent.executor.network.hosts_files import (
     stackd_resolv_conf,
     static_hosts,
 )
-from stackd.agent.executor.process.health import resolve_health_check
 from stackd.agent.executor.process.plan.apparmor import profile_of
 from stackd.agent.executor.process.plan.masked_paths import HomeMask, masked_credential_files
 from stackd.agent.executor.process.plan.privileges import capabilities_of, privileges_of, sysctls_of, uses_seccomp

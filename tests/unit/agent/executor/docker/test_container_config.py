@@ -10,11 +10,9 @@ from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.container_config import NetworkEndpoint, check_supported, create_body
 from stackd.agent.executor.docker.network.bridges import endpoints_of, network_body
 from stackd.base.errors import TaskFault
-from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import (
     CredentialSpec,
     Device,
-    Healthcheck,
     LogDriver,
     Mount,
     MountType,
@@ -106,7 +104,6 @@ def test_windows_credential_spec_becomes_a_docker_security_option() -> None:
 @pytest.mark.parametrize(
     ("settings", "since"),
     [
-        ({"healthcheck": Healthcheck(test=("CMD", "x"), start_interval_ns=Duration(SECOND))}, "1.44"),
         ({"mounts": (Mount(type=MountType.VOLUME, source="v", target="/v", subpath="a"),)}, "1.45"),
         ({"mounts": (Mount(type=MountType.IMAGE, source="i", target="/v"),)}, "1.48"),
     ],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.agent.executor.process.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
+from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
 

@@ -1,0 +1,74 @@
+"""Runs a starting container's health check in the gaps between Docker's own runs of it (design/051).
+
+Docker never learns of these runs, so their failures don't count towards `retries`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+
+from stackd.agent.executor.docker.container import TaskContainer
+from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.exec import DockerExec
+from stackd.agent.executor.docker.engine.records import ContainerInfo
+from stackd.agent.executor.exec import CommandFailed, ExecCommand
+from stackd.agent.executor.health import STARTUP_INTERVAL_SECONDS, ResolvedHealthCheck, resolve_health_check
+from stackd.base.errors import TaskFault
+from stackd.base.time import SECOND
+
+START_INTERVAL_API = (1, 44)
+ENGINE_START_INTERVAL_SECONDS = 5.0
+"""From that API version on, Docker knows `start_interval`, and has this default for it."""
+
+FIRST_PAUSE_SECONDS = 0.2
+"""Pause between the first checks. It grows to a tenth of the container's age, up to STARTUP_INTERVAL_SECONDS."""
+
+MARGIN_SECONDS = 0.2
+"""Time before Docker's next check by which an early one must have ended."""
+
+
+async def passes_early(engine: DockerEngine, container: TaskContainer, start_interval: float) -> bool:
+    """Check the container until it passes. Return False if the result is left to Docker, for example because a check hangs.
+
+    A `start_interval` other than 0 sets the pause and, as in Docker, ends the checks with the start period.
+    """
+    pause, took = start_interval or FIRST_PAUSE_SECONDS, MARGIN_SECONDS
+    with contextlib.suppress(TaskFault, CommandFailed, TimeoutError):
+        while True:
+            await asyncio.sleep(pause)
+            info = await container.find()
+            if info is None or (check := resolve_health_check(info.check)) is None or check.start_interval:
+                break
+            began = time.time()
+            age = began - info.started_at / SECOND
+            if start_interval and age > check.start_period + start_interval:
+                break
+            gap = _next_regular_check(info, check, engine) - MARGIN_SECONDS - began
+            if gap > 2 * took:
+                if await _passes(engine, info, check, min(check.timeout, gap)):
+                    return True
+                took = time.time() - began
+            pause = start_interval or min(max(age / 10, FIRST_PAUSE_SECONDS), STARTUP_INTERVAL_SECONDS)
+    return False
+
+
+def _next_regular_check(info: ContainerInfo, check: ResolvedHealthCheck, engine: DockerEngine) -> float:
+    """Return the earliest time of Docker's next check. It is in the past while that check runs."""
+    last = max(info.started_at, info.last_probe_at)
+    is_hurried = engine.api >= START_INTERVAL_API and last - info.started_at < check.start_period * SECOND
+    return last / SECOND + (min(ENGINE_START_INTERVAL_SECONDS, check.interval) if is_hurried else check.interval)
+
+
+async def _passes(engine: DockerEngine, info: ContainerInfo, check: ResolvedHealthCheck, seconds: float) -> bool:
+    deadline = asyncio.get_running_loop().time() + seconds
+    command = await DockerExec.begin(engine.address, info.id, ExecCommand(argv=check.argv))
+    try:
+        async with asyncio.timeout_at(deadline):
+            await command.write(b"")
+            async for _ in command.output():
+                pass
+            return await command.ended() == 0
+    finally:
+        await command.close()

@@ -1,0 +1,124 @@
+"""Decides which tasks on Docker are checked before their first regular health check, and what a success means (design/051).
+
+An early success says that a program is ready, but not that it lasts. So it makes a task RUNNING only if its version is proven:
+it has converged, or the first batch of its update has passed a regular check and then the monitor period.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.base.time import SECOND, Duration, Instant, after
+from stackd.engine.slots.health_checks import has_health_check
+from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.versions import earlier_version
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.persistent_volumes import persistent_volumes, writable_mounts
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import EarlyCheck, TaskState
+from stackd.engine.state.values import ACTIVE, RolloutState
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import copy_on
+from stackd.spec.stack import UpdateConfig
+
+DEFAULT_INTERVAL = Duration(30 * SECOND)
+
+SHORT_INTERVAL = Duration(2 * SECOND)
+"""Regular checks that are at least this frequent leave too little to gain."""
+
+
+def grant_early_checks(draft: Draft) -> None:
+    """Set `early_check` of the tasks that this decision lets start on a node."""
+    for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
+        if not _may_start(task) or _may_start(draft.former(Task, task.id)) or not _is_eligible(draft, task):
+            continue
+        service = draft.services.get(task.service_id)
+        others = [other for other in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if other.id != task.id]
+        if service is None or draft.status_of(task.id).state >= TaskState.STARTING or _may_set_up_data(draft, task, others):
+            continue
+        if _is_proven(draft, service, task):
+            draft.put(replace(task, early_check=EarlyCheck.RUN))
+        elif not any(map(is_live, others)):  # an old task that still serves is the safer backend
+            draft.put(replace(task, early_check=EarlyCheck.SERVE))
+
+
+def with_proof(view: View, rollout: Rollout, config: UpdateConfig, task: Task) -> Rollout:
+    """Return the rollout with the monitor period of a finished task, if that belongs to its first batch.
+
+    A rollback doesn't wait. Nor does an update whose health check is in the image, because managers can't see that there is
+    one.
+    """
+    is_first = rollout.done < config.parallelism and task.rollout == rollout.generation and not rollout.failed
+    if not is_first or not _is_eligible(view, task) or view.status_of(task.id).state is not TaskState.RUNNING:
+        return rollout
+    is_update = rollout.state is RolloutState.UPDATING
+    proven_at = after(view.status_of(task.id).running_at, config.monitor_ns if is_update else 0)
+    awaits_proof = is_update and has_health_check(spec_of(view, task.spec))
+    return replace(rollout, proven_at=max(rollout.proven_at, proven_at), awaits_proof=awaits_proof)
+
+
+def batch_size(draft: Draft, rollout: Rollout, parallelism: int, moving: int) -> int:
+    """Return how many replicas an update may have in transition: no further ones until its first batch is proven."""
+    if not rollout.awaits_proof:
+        return parallelism
+    draft.wake(rollout.proven_at, rollout.service_id)
+    return 0 if rollout.proven_at > draft.now or (moving and rollout.done < parallelism) else parallelism
+
+
+def first_check_delay(view: View, task: Task) -> Duration:
+    """Return the least time for which a started task waits for the health check that makes it RUNNING."""
+    spec = spec_of(view, task.spec)
+    check = spec.container.healthcheck
+    if check is None or not has_health_check(spec) or not _runs_on_docker(view, task):
+        return Duration(0)
+    if task.early_check is EarlyCheck.RUN:
+        return Duration(SECOND)
+    return (check.start_period_ns and check.start_interval_ns) or check.interval_ns or DEFAULT_INTERVAL
+
+
+def _may_start(task: Task | None) -> bool:
+    return task is not None and task.desired is TaskState.RUNNING and bool(task.node_id)
+
+
+def _runs_on_docker(view: View, task: Task) -> bool:
+    node = view.node_statuses.get(task.node_id)
+    return node is not None and "docker" in node.description.executors
+
+
+def _is_eligible(view: View, task: Task) -> bool:
+    """Return True if a task's node can make early checks, and its spec doesn't set the pace of its first checks itself."""
+    node, row = view.node_statuses.get(task.node_id), view.specs.get(task.spec)
+    if node is None or row is None or not _runs_on_docker(view, task) or LEVEL_7_SPECS not in node.description.features:
+        return False
+    check = row.spec.container.healthcheck
+    return check is None or not (check.start_interval_ns or 0 < check.interval_ns <= SHORT_INTERVAL)
+
+
+def _is_proven(view: View, service: Service, task: Task) -> bool:
+    if task.spec != service.spec:
+        version = earlier_version(service, task)
+        return version is not None and not version.is_unproven
+    rollout, outcome = view.rollouts.get(service.id), view.outcomes.get(service.id)
+    if rollout is not None and rollout.state in ACTIVE:
+        return rollout.target == task.spec and not rollout.failed and 0 < rollout.proven_at <= view.now
+    return service.has_worked or (
+        outcome is not None and outcome.has_converged and outcome.spec_version == service.spec_version
+    )
+
+
+def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:
+    """Return True if a task writes to a mount on which its replica hasn't run yet. A database then starts a temporary server,
+    which passes health checks.
+    """
+    spec = spec_of(view, task.spec)
+    if not (mounts := writable_mounts(spec)):
+        return False
+    if not all(mount.source for mount in mounts):
+        return True  # an anonymous volume is new each time
+    created = [copy_on(view, name, task.node_id).since or view.now for name in persistent_volumes(spec)]
+    since = max(created, default=Instant(1))
+    earlier = (other for other in others if other.node_id == task.node_id and view.status_of(other.id).running_at >= since)
+    return not any(mounts <= writable_mounts(spec_of(view, other.spec)) for other in earlier)

@@ -1,0 +1,105 @@
+"""Early health checks on Docker speed up only the versions that are proven (design/051)."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import SECOND
+from stackd.engine.forecast import forecast
+from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.task_state import EarlyCheck, TaskState
+from stackd.engine.state.values import RolloutState
+from stackd.manager.networks.endpoints import takes_traffic
+from stackd.spec.stack import Healthcheck, Mount, MountType, UpdateConfig, UpdateOrder
+from tests.support.builders.engine import ToyCluster, a_spec, settings
+
+CHECK = Healthcheck(test=("CMD", "true"), interval_ns=10 * SECOND)
+SERVE, RUN = EarlyCheck.SERVE, EarlyCheck.RUN
+
+
+def checked(image, *mounts):
+    spec = a_spec(image)
+    return replace(spec, container=replace(spec.container, healthcheck=CHECK, mounts=mounts))
+
+
+def replicas(number, **update):
+    return settings(number, update=UpdateConfig(monitor_ns=5 * SECOND, **update))
+
+
+def on_docker(spec, wanted, features=(LEVEL_7_SPECS,), **options):
+    cluster = ToyCluster(**options)
+    cluster.describe_node(1, executors=("docker",), features=features)
+    cluster.run(spec, wanted)
+    cluster.settle()
+    return cluster
+
+
+def grants(cluster):
+    return [task.early_check for task in cluster.live()]
+
+
+@pytest.mark.parametrize(("order", "first"), [(UpdateOrder.START_FIRST, None), (UpdateOrder.STOP_FIRST, SERVE)])
+def test_only_batches_after_the_first_run_on_an_early_check(order, first):
+    wanted = replicas(5, order=order, parallelism=2)
+    cluster = on_docker(checked("v1"), wanted)
+    assert grants(cluster) == [SERVE] * 5
+    cluster.run(checked("v2"), wanted)
+    cluster.settle()
+    assert grants(cluster) == [first, first, RUN, RUN, RUN]
+    times = [cluster.view.status_of(task.id).running_at for task in cluster.live()]
+    assert times[2] - times[1] >= 5 * SECOND > times[4] - times[2]
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_release_that_crashes_after_a_few_seconds_touches_one_replica(order):
+    cluster = on_docker(checked("v1"), replicas(3, order=order))
+    cluster.run(checked("v2"), replicas(3, order=order))
+    cluster.until(lambda: "v2" in cluster.images())
+    cluster.rounds(40)
+    assert [cluster.state(task) for task in cluster.live()].count(TaskState.READY) == 2, "the others pull meanwhile"
+    cluster.report(cluster.live()[0], TaskState.FAILED)
+    cluster.rounds(10, SECOND)
+    assert cluster.view.rollouts.get(cluster.service().id).state is RolloutState.PAUSED
+    assert cluster.images()[-2:] == ["v1", "v1"]
+
+
+def test_update_waits_for_the_slowest_task_of_its_first_batch_which_may_serve_meanwhile():
+    cluster = on_docker(checked("v1"), replicas(3, parallelism=2))
+    cluster.run(checked("v2"), replicas(3, parallelism=2))
+    cluster.until(lambda: cluster.images() == ["v1"])
+    cluster.alive.clear()
+    fast, slow, old, *_ = cluster.live()
+    cluster.report(fast, TaskState.RUNNING)
+    cluster.report(slow, TaskState.STARTING)
+    assert not takes_traffic(cluster.view, slow)
+    cluster.report(slow, TaskState.STARTING, serves_early=True)
+    assert takes_traffic(cluster.view, slow)
+    cluster.rounds(20, SECOND)
+    assert old in cluster.live()
+
+
+def test_replacements_and_added_replicas_of_a_proven_version_run_early():
+    cluster = on_docker(checked("v1"), replicas(1))
+    cluster.report(cluster.live()[0], TaskState.FAILED)
+    cluster.settle()
+    cluster.run(checked("v1"), replicas(2))
+    assert grants(cluster) == [RUN, RUN]
+
+
+@pytest.mark.parametrize(("source", "expected"), [("data", SERVE), ("other", None), ("", None)])
+def test_first_start_on_a_writable_mount_gets_no_early_check(source, expected):
+    mount = Mount(type=MountType.VOLUME, source=source and "data", target="/data")
+    cluster = on_docker(checked("v1", mount), replicas(1))
+    assert grants(cluster) == [None]
+    cluster.run(checked("v2", replace(mount, source=source)), replicas(1))
+    cluster.settle()
+    assert grants(cluster) == [expected]
+
+
+@pytest.mark.parametrize(("options", "seconds"), [({}, 20), ({"level": 6}, 34), ({"features": ()}, 34)])
+def test_plan_follows_the_same_rules_also_before_the_upgrade(options, seconds):
+    cluster = on_docker(checked("v1"), replicas(3), **options)
+    release = cluster.deployment(("web", checked("v2"), replicas(3)))
+    (took,) = forecast(cluster.store.fork(), [release], cluster.now).settled_after.values()
+    assert took / SECOND == pytest.approx(seconds, abs=1)
