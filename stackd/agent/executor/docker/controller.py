@@ -118,7 +118,7 @@ class DockerController:
             await self._host.container_networks.connect_and_release(self._context, container)
             if container.health in ("", "healthy"):
                 await self._announce(container)
-            elif container.health == "starting":
+            else:
                 self._unannounced = container
         if not container.ended:
             return AdoptedTask(container.handle, running=True)

@@ -43,7 +43,7 @@ async def passes_early(engine: DockerEngine, container: TaskContainer, start_int
                 break
             began = time.time()
             age = began - info.started_at / SECOND
-            if start_interval and age > check.start_period + start_interval:
+            if info.health != "starting" or (start_interval and age > check.start_period + start_interval):
                 break
             gap = _next_regular_check(info, check, engine) - MARGIN_SECONDS - began
             if gap > 2 * took:
