@@ -29,6 +29,7 @@ def test_a_task_waits_for_an_unreachable_target_without_failing_its_deployment(d
     run.world.target.is_reachable = False
     assert "no route to host" in advance(rebuild_and_wait(run))
     assert (run.running("web"), advance(run.history())[0].result, run.commands[-1].exit_code) == ([], "rolling", 5)
+    assert "no route to host" in run.commands[-1].output.partition("Still to do")[2]
     run.world.target.is_reachable = True
     advance(run.wait(90))
     assert (run.world.written[0], advance(run.history())[0].result) == (

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import chain
+
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.placement import PlacementFailure, Placements
-from stackd.engine.slots.slots import node_matches
+from stackd.engine.slots.slots import node_matches, spec_of
 from stackd.engine.state.data_history import data_history, update_data_history
 from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.draft import Draft
@@ -23,19 +26,27 @@ def hold_for_restores(draft: Draft, missing: tuple[str, ...], placements: Placem
     if not (missing and placements.assigned):
         return
     known = {name: one for name in missing if (one := awaited_restore(draft, name)) is not None}
-    nodes = (*(one.node_id for one in known.values()), *placements.assigned.values())
+    nodes = chain((one.node_id for one in known.values()), placements.assigned.values(), _other_nodes(draft, placements))
     node_id = next((one for one in nodes if all(_suits(draft, name, one) for name in missing)), None)
     if node_id is None:
-        failure = PlacementFailure(VOLUME_UNDECIDED, f"volume {missing[0]} is first restored for another service", False)
+        why = f"volume {missing[0]} can't be restored: no node suits both this task and the service that backs it up"
+        failure = PlacementFailure(VOLUME_UNDECIDED, why, lacks_room=False)
     else:
         group = tuple(sorted({*missing, *(name for one in known.values() for name in one.group)}))
         kept = {name: one for name, one in known.items() if one.node_id == node_id}
         wanted = {name: kept.get(name) or AwaitedRestore(volume=name, node_id=node_id, group=group) for name in missing}
-        others = {one.volume: one for one in data_history(draft).awaited_restores if restoring_service(draft, one.volume)}
-        update_data_history(draft, awaited_restores=tuple((others | wanted).values()))
+        if wanted != known:
+            others = {one.volume: one for one in data_history(draft).awaited_restores if restoring_service(draft, one.volume)}
+            update_data_history(draft, awaited_restores=tuple((others | wanted).values()))
         failure = _describe(draft, max(wanted.values(), key=lambda one: one.error))
     placements.unplaced |= dict.fromkeys(placements.assigned, failure)
     placements.assigned.clear()
+
+
+def _other_nodes(view: View, placements: Placements) -> Iterator[NodeId]:
+    """Yield the nodes that a task could use too. A job that shares a database's volume may be placed before the database."""
+    if (task := view.tasks.get(next(iter(placements.assigned)))) is not None:
+        yield from sorted(node.id for node in view.nodes.values() if node_matches(view, spec_of(view, task.spec), node.id))
 
 
 def _suits(view: View, volume: str, node_id: NodeId) -> bool:

@@ -14,7 +14,7 @@ def restoring_service(view: View, volume: str) -> Service | None:
     """Return the service that wants a volume restored, unless the volume has data or a user has chosen an empty start."""
     if "{{" in volume or not is_new(view, volume) or unclaimed_copies(view, volume) or volume in data_history(view).decided:
         return None
-    for service in (one.submitted for one in view.services.values() if not one.removing):
+    for service in (one.submitted for one in view.restoring_services() if not one.removing):
         if (
             service.settings.restores_missing
             and (row := view.specs.get(service.spec))

@@ -112,7 +112,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
             member = f"stack:{row.stack}" if row.one_off is None else f"one-offs:{row.stack}"
             triggered = ("triggered-jobs",) if row.runs is not None else ()
-            return (member, *depends, *triggered, "removed-services" if row.removing else f"name:{row.name}")
+            restoring = ("restoring",) if (row.next or row).settings.restores_missing else ()
+            return (member, *depends, *triggered, *restoring, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
         case ServiceOutcome():
@@ -335,6 +336,10 @@ class View:
     def triggered_jobs(self) -> list[Service]:
         """Return the jobs that run on a schedule or by hand."""
         return self._rows(Service, "triggered-jobs")
+
+    def restoring_services(self) -> list[Service]:
+        """Return the services whose submitted version has `when_missing: restore`."""
+        return self._rows(Service, "restoring")
 
     def removed_services(self) -> list[Service]:
         """Return the services that are being removed."""

@@ -76,7 +76,9 @@ def _is_under_way(view: View, service: Service) -> bool:
 
 def _steps(view: View, problems: Sequence[ProblemView]) -> Iterator[WarningView]:
     for one in problems:
-        if one.kind != UNBOUND and (one.level == ACT or one.next):
+        service = view.service_named(one.subject)
+        is_consequence = service is not None and bool(awaited_services(view, service))
+        if one.kind != UNBOUND and not is_consequence and (one.level == ACT or one.next or service is not None):
             yield WarningView(message=f"{one.what}: {one.why}" if one.why else one.what, hint=one.next)
     for source in view.sources.values():
         if source.after and latest_revision(view, source.name) is None:

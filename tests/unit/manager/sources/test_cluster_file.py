@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from ruamel.yaml import YAML
 
 from stackd.api.control.cluster_file import PlanLabelsRequest
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.sources import APPROVE_SOURCE, PUT_SOURCE, ApproveSourceRequest, PutSourceRequest
 from stackd.base.errors import StackdError
 from stackd.engine.admit import inputs
@@ -22,7 +23,7 @@ from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, entries_in
 from stackd.spec.cluster_file.schema import cluster_schema_text
 from tests.support.builders.live_manager import NODE, at_once
 from tests.support.builders.managed_cluster import ADMIN, RECOVERY_KEY, STACK_KEY, STAGING_KEY, play_managed, sealed
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PlannedSource, app
 
 EVERYTHING = f"""
 settings:
@@ -326,3 +327,17 @@ def test_the_token_of_an_entry_is_valid_for_no_other_and_ends_with_a_rotation():
     assert [secrets.role_of(west, entry) for entry in ("west", "east", "")] == [Role.WORKER, None, None]
     assert secrets.role_of("w", "west") is None
     assert [one.role_of(west, "west") for one in (JoinSecrets("new", "m"), JoinSecrets("w", "new"))] == [None, None]
+
+
+def test_a_rollback_needs_no_source_beside_a_cluster_file_and_restores_no_user():
+    async def story(cluster):
+        stacks = await PlannedSource(cluster.manager).add()
+        for number, user in enumerate(("ann", "bob")):
+            await cluster.declare(f"users: {{{user}: {{role: admin}}}}")
+            await stacks.push({"shop.yaml": app(f"app:{number}")})
+        roll_back = cluster.manager.handlers[ROLLBACK_REVISION]
+        assert (await roll_back(RollbackRevisionRequest(), ADMIN)).revision.source == "main"
+        await roll_back(RollbackRevisionRequest(revision=next(iter(cluster.commits))), ADMIN)
+        assert [user.name for user in cluster.view.users.values()] == ["bob"]
+
+    play_managed(story)
