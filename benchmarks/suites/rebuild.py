@@ -27,7 +27,7 @@ from tests.support.hosts.cluster import cluster_of
 
 FILES, FILE_BYTES = 1000, 10**6
 SERVICE = {"image": "any", "command": ["sleep", "3600"], "volumes": ["data:/data"]}
-RESTORED = {"x-stackd": {"backup": {"schedule": "@yearly"}, "volumes": {"when_missing": "restore"}}}
+RESTORED = {"x-stackd": {"backup": {"schedule": "@monthly"}, "volumes": {"when_missing": "restore"}}}
 
 
 def prepare(home: Path) -> None:

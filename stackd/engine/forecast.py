@@ -21,10 +21,7 @@ from stackd.engine.admit.canary_inputs import JudgeCanary
 from stackd.engine.admit.data_inputs import (
     ReportSurvey,
 )
-from stackd.engine.admit.inputs import Input, PauseService, Reply, ReportTasks, Wake
-from stackd.engine.schedule.data_gate import (
-    VOLUME_UNCHECKED,
-)
+from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply, ReportTasks, Wake
 from stackd.engine.slots.early_checks import first_check_delay
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
@@ -39,10 +36,14 @@ from stackd.engine.state.data_identity import (
     TargetSurvey,
 )
 from stackd.engine.state.dirty import PREVIEWS
+from stackd.engine.state.missing_volumes import open_restores
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.status import Rollout, TaskStatus
+from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
 from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
+from stackd.engine.state.task_waits import (
+    VOLUME_UNCHECKED,
+)
 from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
 from stackd.spec.stack import DependencyCondition, RestartCondition
@@ -144,7 +145,7 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-_Event = Wake | TaskStatus | JudgeCanary | PauseService | ReportSurvey
+_Event = Wake | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
 
 
 class ForecastRun:
@@ -294,8 +295,12 @@ class ForecastRun:
             self._push(now, PauseService(name=service.name, principal=SYSTEM, resume=True))
 
     def _expect_surveys(self, now: Instant) -> None:
-        """Queue the answers of the backup targets that new volumes wait for, assuming that they hold what they last held."""
+        """Queue the answers of the backup targets that new volumes wait for, assuming that they hold what they last held, and
+        that every restore succeeds.
+        """
         view = self._store.view
+        for one in (one for one in open_restores(view) if not one.error):
+            self._push(now, RecordRestore(name=one.volume, node=one.node_id, backup=VolumeBackup(target=""), principal=SYSTEM))
         for target in sorted({one.target for one in undecided_volumes(view) if awaits_survey(view, one)}):
             last = survey_of(view, target) or TargetSurvey(target=target, at=now)
             self._push(now, ReportSurvey(survey=msgspec.structs.replace(last, at=view.now)))

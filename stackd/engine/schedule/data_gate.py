@@ -9,8 +9,7 @@ from stackd.engine.state.data_history import awaited_backup, awaits_survey, data
 from stackd.engine.state.data_identity import Candidacy
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_waits import VOLUME_UNCHECKED as VOLUME_UNCHECKED
-from stackd.engine.state.task_waits import VOLUME_UNDECIDED
+from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument, unclaimed_copies

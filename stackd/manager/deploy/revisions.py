@@ -27,10 +27,12 @@ from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.gitops.sync import reason_to_hold
@@ -318,6 +320,8 @@ def _last_good(view: View, source: str) -> Revision:
     rollbacks go further back.
     """
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
+    if len(sources) > 1 and (own := managing_source(view)) and not any(row.stacks for row in revisions_of(view, own.name)):
+        sources.discard(own.name)  # a cluster file is never rolled back
     if len(sources) != 1:
         names = ", ".join(sorted(sources))
         message = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"

@@ -34,12 +34,12 @@ async def restore(manager, name):
 
 def test_a_task_starts_only_when_all_its_volumes_are_restored():
     async def story(manager):
-        await deploy(await PlannedSource(manager).add(), shop("a", "b"))
-        await restore(manager, "shop_a")
-        await manager.submit(ReportMissingVolume(name="shop_b", error="unreachable"))
-        assert [(one.volume, one.group) for one in open_restores(manager.view)] == [("shop_b", ("shop_a", "shop_b"))]
+        await deploy(await PlannedSource(manager).add(), shop("data", "logs"))
+        await restore(manager, "shop_data")
+        await manager.submit(ReportMissingVolume(name="shop_logs", error="unreachable"))
+        assert [(one.volume, one.group) for one in open_restores(manager.view)] == [("shop_logs", ("shop_data", "shop_logs"))]
         assert not manager.tasks()[0].node_id
-        await restore(manager, "shop_b")
+        await restore(manager, "shop_logs")
         await manager.settle()
 
     play(story)
@@ -47,12 +47,12 @@ def test_a_task_starts_only_when_all_its_volumes_are_restored():
 
 def test_an_answer_about_an_earlier_version_allows_no_empty_start():
     async def story(manager):
-        await deploy(source := await PlannedSource(manager).add(), shop("a"))
+        await deploy(source := await PlannedSource(manager).add(), shop("data"))
         asked = manager.service().updated_at
-        await deploy(source, shop("a", image="app:2"))
-        await manager.submit(ReportMissingVolume(name="shop_a", absent_at=asked))
+        await deploy(source, shop("data", image="app:2"))
+        await manager.submit(ReportMissingVolume(name="shop_data", absent_at=asked))
         assert not any(task.node_id for task in manager.tasks())
-        await manager.submit(ReportMissingVolume(name="shop_a", absent_at=manager.service().updated_at))
+        await manager.submit(ReportMissingVolume(name="shop_data", absent_at=manager.service().updated_at))
         await manager.settle()
 
     play(story)
@@ -61,12 +61,12 @@ def test_an_answer_about_an_earlier_version_allows_no_empty_start():
 def test_an_update_outlasts_a_restore_that_takes_longer_than_its_deadline():
     async def story(manager):
         await (source := await PlannedSource(manager).add()).push(shop())
-        source.commit(shop("a"))
+        source.commit(shop("data"))
         assert not (await source.plan()).services[0].blocked
         await source.sync()
         await asyncio.sleep(3600)
         assert latest_revision(manager.view, "main").state == "rolling"
-        await restore(manager, "shop_a")
+        await restore(manager, "shop_data")
         await manager.until(lambda: latest_revision(manager.view, "main").state == "converged")
 
     play(story)
