@@ -14,6 +14,7 @@ from contextlib import aclosing
 
 from stackd.agent.credit import Credit
 from stackd.agent.executor.exec import CommandFailed, ExecCommand, ExecSession
+from stackd.agent.port_forward import PortSession
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest, FromAgent, FromManager
 from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_request
@@ -92,7 +93,13 @@ class ExecHandler:
             raise StackdError(
                 "agent.command.too_many", f"too many exec sessions on this node (the limit is {MAX_EXEC_SESSIONS})"
             )
-        if request.attach:
+        session: ExecSession
+        if request.port:
+            pid = runner.status.pid
+            if not pid or (port := runner.controller.bound_port(pid, request.port)) is None:
+                raise StackdError("agent.command.failed", "cannot forward the port: the task's process is not visible yet")
+            session = await PortSession.open(pid, port)
+        elif request.attach:
             session = await runner.controller.attach(request.rows, request.columns)
         elif request.request:
             session = await runner.controller.handle_request(read_request(request.request))

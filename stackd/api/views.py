@@ -190,6 +190,8 @@ class OutcomeView(View, frozen=True, kw_only=True):
     rollback: str = ""
     has_deadline: bool = True
     crashes: int = 0
+    has_converged: bool = False
+    """True if this version has converged at some time."""
 
 
 class ServiceView(View, frozen=True, kw_only=True):
@@ -238,6 +240,8 @@ class ServiceView(View, frozen=True, kw_only=True):
     runs: RunsView | None = None
     waits_for: tuple[str, ...] = ()
     outcome: OutcomeView | None = None
+    stopped: bool = False
+    """True from `stackd stop` until `stackd start`. `health` becomes `stopped` once the tasks have ended."""
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -43,6 +43,12 @@ SECTIONS = {
         CommandEntry("plan", "stacks.plan:plan", "Preview the changes that an apply would make."),
         CommandEntry("apply", "stacks.apply:apply", "Deploy stack files and wait for them to converge."),
     ),
+    "Start and stop": (
+        CommandEntry("restart", "services.lifecycle:restart", "Restart a stack or service with a rolling update."),
+        CommandEntry("stop", "services.lifecycle:stop", "Stop a stack or service, and keep its data."),
+        CommandEntry("start", "services.lifecycle:start", "Start a stopped stack or service."),
+        CommandEntry("wait", "services.lifecycle:wait", "Wait until stacks or services have converged."),
+    ),
     "Deploy from git": (
         CommandEntry("source", "sources.source:source", "Manage deployment sources."),
         CommandEntry("sync", "sources.status:sync", "Sync sources now instead of at the next poll."),
@@ -61,6 +67,7 @@ SECTIONS = {
         CommandEntry("exec", "tasks.exec:exec_", "Run a command in a running task."),
         CommandEntry("run", "tasks.run:run", "Run a job now, or a command with the settings of a service."),
         CommandEntry("cp", "tasks.cp:copy", "Copy files between a task and the local host."),
+        CommandEntry("port-forward", "tasks.port_forward:port_forward", "Forward local ports to a running task."),
         CommandEntry("ui", "host.ui:ui", "Open the web dashboard."),
         CommandEntry("explain", "host.explain:explain", "Explain an error code."),
     ),

@@ -41,7 +41,7 @@ def find_stacks(
     """Find the selected stack files. Return them with the problems and skipped files of the discovery."""
     if not selection.paths:
         ctx = click.get_current_context()
-        raise click.UsageError(f"no stack files specified; use -f, for example: {ctx.command_path} -f stack.yaml", ctx)
+        raise click.UsageError(f"no stack files specified; use -f, as in `{ctx.command_path} -f .` for this directory", ctx)
     read_variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
     candidates: list[Candidate] = []
     problems: list[Problem] = []

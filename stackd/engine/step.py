@@ -37,7 +37,7 @@ from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
-from stackd.engine.slots import deployed_jobs, global_service, jobs, reaper, replicated, triggered_jobs
+from stackd.engine.slots import deployed_jobs, global_service, jobs, reaper, replicated, stopped, triggered_jobs
 from stackd.engine.slots.canary import check_canary, fill_canary
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
@@ -169,6 +169,9 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         service = apply_pending_version(draft, dirty, service)
         if service.next is not None and not service.is_triggered:
             dirty.waiting.add(service_id)
+    if service.stop is not None and not (service.is_shutting_down or service.is_triggered):
+        stopped.reconcile(SlotSet(draft, service, dirty.services[service_id]))
+        return
     if not service.is_shutting_down and check_canary(draft, service):
         service = draft.services.get(service_id) or service  # a failed canary may have rolled it back
         dirty.mark([service_id])

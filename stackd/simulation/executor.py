@@ -74,6 +74,9 @@ class FakeController:
     async def startup(self) -> None:
         """Return None, because simulated health checks have no output."""
 
+    def bound_port(self, pid: int, port: int) -> int | None:
+        return None
+
     def listeners(self, pid: int) -> None:
         """Return None, because simulated tasks have no sockets."""
 

@@ -10,7 +10,7 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
-from tests.explore.shapes import SOURCE, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release
+from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release
 from tests.explore.world import NODES
 
 NO_TIMEOUT = ("--timeout", "0")
@@ -178,6 +178,29 @@ async def pause(run):
 @operation("resume", lambda run: len(run.commits) > 1)
 async def resume(run):
     await _accepted(run, "service", "resume", WEB)
+    run.is_paused = False
+
+
+@operation("stop", lambda run: not run.is_stopped)
+async def stop(run):
+    run.is_stopped = True  # tasks end before the command returns
+    try:
+        await _accepted(run, "stop", STACK, *NO_TIMEOUT)
+    except NotApplicable:
+        run.is_stopped = False
+        raise
+
+
+@operation("start", lambda run: run.is_stopped)
+async def start(run):
+    run.is_stopped = False
+    await _accepted(run, "start", STACK, *NO_TIMEOUT)
+    run.expect_effects_within(62 if run.shape.has_schedule else 0)
+
+
+@operation("restart", lambda run: not run.is_stopped)
+async def restart(run):
+    await _accepted(run, "restart", WEB, *NO_TIMEOUT)
     run.is_paused = False
 
 

@@ -48,6 +48,7 @@ class Run:
         self.steps, self.commands, self.commits, self.violations = [], [], {}, {}
         self.drained, self.lost = set(), set()
         self.is_paused = False
+        self.is_stopped = False
         self.is_settled = False
         self._trace = trace
         self._waiting = []
@@ -64,6 +65,10 @@ class Run:
     @property
     def away(self):
         return self.drained | self.lost
+
+    @property
+    def awaits_user(self):
+        return self.is_paused or self.is_stopped
 
     def running(self, role, stack=STACK):
         return [one for one in self.world.processes() if one.exit_code is None and (one.stack, one.role) == (stack, role)]
@@ -115,7 +120,8 @@ class Run:
                 self.log(command, "exits with", command.exit_code, *command.output.splitlines()[-2:] * bool(command.exit_code))
                 for check in self._checks:
                     await check.command_ended(command)
-            is_busy = self.running("migrate") or ((self._waiting or self.world.is_deploying()) and not self.is_paused)
+            is_deploying = self._waiting or (self.world.is_deploying() and not self.is_stopped)
+            is_busy = self.running("migrate") or (is_deploying and not self.is_paused)
             serving, (before, quiet) = self.serving(), self._quiet
             self._quiet = (serving, 0 if is_busy or serving != before else quiet + 1)
 
@@ -161,6 +167,9 @@ class Run:
     async def finish(self):
         """Let the cluster settle, and deploy a corrected file unless the last step did."""
         await self.settle()
+        if self.is_stopped:
+            await self.perform(Step("start"))
+            await self.settle()
         if self.steps[-1].name not in ("good", "new-port") or self.shape.gate:
             await self._act(Step("correct"), correct)
             await self.settle(quiet_seconds=2)

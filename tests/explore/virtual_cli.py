@@ -15,7 +15,7 @@ from stackd.cli import main
 from stackd.cli.core.invocation import Invocation
 from stackd.simulation.loop import VirtualClock
 
-for _name in ("approve", "rollback", "service", "sync"):
+for _name in ("approve", "rollback", "service", "stop", "sync"):
     main.cli.get_command(None, _name)  # commands are imported lazily, which each forked process would repeat
 
 

@@ -149,6 +149,10 @@ class Controller(Protocol):
         """
         ...
 
+    def bound_port(self, pid: int, port: int) -> int | None:
+        """Return the number that a task's `port` has in the network namespace of its first process, or None if unknown."""
+        ...
+
     def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
         """Return the TCP sockets on which the running task with this first process listens, or None if they are unknown."""
         ...

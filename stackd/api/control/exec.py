@@ -35,6 +35,8 @@ class ExecRequest(Message, frozen=True, kw_only=True):
     columns: int = 0
     detached: bool = False
     request: str = ""
+    port: int = 0
+    """Instead of running a command, connect the input and output to this TCP port of the task."""
 
     def __repr__(self) -> str:
         return f"ExecRequest(name={self.name!r}, command={self.command[:1]!r}, request={self.request!r})"

@@ -28,6 +28,7 @@ from stackd.api.control.scopes import (
     OBJECT_USERS,
     SOURCE_SYNC,
     STACK_EVENTS,
+    STACKS_AND_SERVICES,
 )
 from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.stats import STATS_METHODS
@@ -383,6 +384,14 @@ class NameRequest(Message, frozen=True, kw_only=True):
     override: bool = False
 
 
+class SetStoppedRequest(Message, frozen=True, kw_only=True):
+    """Request to stop stacks and services, or to start them again. The response lists the services concerned."""
+
+    stopped: bool
+    stacks: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+
+
 class PauseRequest(Message, frozen=True, kw_only=True):
     """Request to pause or `resume` the rollout of a service."""
 
@@ -482,6 +491,7 @@ TASKS = Unary("Control.Tasks", ListRequest, Tasks, needs=VIEWER, scope=LISTING)
 INSPECT = Unary("Control.Inspect", NameRequest, ServiceDetail, needs=VIEWER, scope=NAMED_SERVICE)
 SCALE = Unary("Control.Scale", ScaleRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
 UPDATE = Unary("Control.Update", UpdateRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
+SET_STOPPED = Unary("Control.SetStopped", SetStoppedRequest, Services, needs=DEPLOYER, scope=STACKS_AND_SERVICES)
 PAUSE = Unary("Control.Pause", PauseRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
 ROLLBACK = Unary("Control.Rollback", NameRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
 REMOVE_SERVICE = Unary("Control.RemoveService", NameRequest, Empty, needs=DEPLOYER, scope=NAMED_SERVICE)

@@ -307,6 +307,8 @@ def path_arguments(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(command)
     def wrapper(*args: Any, paths: tuple[str, ...], more_paths: tuple[str, ...] | None, **given: Any) -> Any:
+        if "" in (more_paths or ()):  # usually an unset shell variable
+            raise click.UsageError("a path is empty; use . for the current directory")
         return command(*args, paths=(*(paths or ()), *(more_paths or ())), **given)
 
     return click.argument("more_paths", nargs=-1, metavar="[PATH]...", type=click.Path(readable=False))(wrapper)

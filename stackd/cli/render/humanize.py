@@ -72,6 +72,8 @@ def replicas(service: ServiceView) -> str:
 
     Failures are appended until the service recovers, because a crash-looping task appears to be running most of the time.
     """
+    if service.stopped:
+        return "stopped"
     failures = f" ({count(service.failures, 'failure')})" if service.failures else ""
     if service.iteration:
         return f"{service.completed}/{service.replicas} completed{failures}"

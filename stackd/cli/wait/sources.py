@@ -70,7 +70,11 @@ def _expectation(
     A commit that had ended before is judged by what its services do now: they may have failed since, or be recovering.
     """
     owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
-    submissions = {one.name: one.spec_version for one in services if one.stack in owned and not one.removing}
+    awaited = {name for one in services if not one.stopped for name in one.waits_for}
+    idle = {one.name for one in services if one.stopped and one.outcome and one.outcome.has_converged} - awaited
+    submissions = {
+        one.name: one.spec_version for one in services if one.stack in owned and not (one.removing or one.name in idle)
+    }
     states = {one.revision: one.state for one in _selected(status, source) if one.revision}
     is_resumed = any(one.outcome and one.outcome.state == "rolling" for one in earlier if one.name in submissions)
     has_failed = "failed" in states.values()

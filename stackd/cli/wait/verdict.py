@@ -114,7 +114,7 @@ def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]
 
 
 def _progress(verdict: Verdict, service: ServiceView | None) -> str:
-    if service is None:
+    if service is None or service.stopped:
         return verdict.reason
     if service.runs is not None and verdict.result is RolloutResult.CONVERGED:
         by_hand = "a one-off command" if service.runs.one_off_of else "runs by hand"

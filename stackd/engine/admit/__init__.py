@@ -58,6 +58,7 @@ from stackd.engine.admit.commands.sources import (
     report_source,
     suspend_source,
 )
+from stackd.engine.admit.commands.stops import set_stopped
 from stackd.engine.admit.commands.users import put_user, remove_user
 from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.admit.data_inputs import (
@@ -143,6 +144,7 @@ from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.outcome.deadlines import restart_deadlines
 from stackd.engine.slots.canary import restart_observations
@@ -265,6 +267,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case RollbackService():
             with checked_isolation(draft, given):
                 return rollback_service(draft, dirty, given)
+        case SetStopped():
+            return set_stopped(draft, dirty, given)
         case PauseService():
             return pause_service(draft, dirty, given)
         case JudgeCanary():

@@ -26,6 +26,7 @@ from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, Clu
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
@@ -733,6 +734,7 @@ Input = (
     | RecordAction
     | RollbackService
     | PauseService
+    | SetStopped
     | JudgeCanary
     | ReportCandidate
     | ScheduledTime

@@ -38,6 +38,11 @@ def hint_for_service(view: View, name: str) -> str:
     return f"did you mean {meant}?" if meant else "run `stackd service ls` to list the services"
 
 
+def check_not_stopped(service: Service, verb: str) -> None:
+    if service.stop is not None:
+        raise Refusal("service.stopped", f"cannot {verb} {service.name}: it is stopped", f"run `stackd start {service.name}`")
+
+
 def stack_of(view: View, name: str) -> Stack:
     """Return the stack with the given name. Raises Refusal if it does not exist."""
     stack = view.stacks.get(name)

@@ -87,6 +87,8 @@ def contribution(view: View, revision: Revision, member: Member) -> Result:
         return Result(Precedence.OWN_ROLLED_BACK if is_own else Precedence.OTHER_ROLLED_BACK, outcome.rollback)
     if outcome.state is OutcomeState.CONVERGED:
         return _CONVERGED
+    if member.service.stop is not None and outcome.has_converged and not is_own:
+        return _CONVERGED  # a stopped stack doesn't hold up the commits for other stacks
     if outcome.state is OutcomeState.FAILED:
         return Result(Precedence.OWN_FAILED if is_own else Precedence.OTHER_FAILED, outcome.cause)
     return Result(Precedence.OWN_UNFINISHED if is_own else Precedence.OTHER_UNFINISHED)

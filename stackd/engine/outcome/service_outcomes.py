@@ -36,6 +36,9 @@ def judge_service(view: View, service: Service, stored: ServiceOutcome | None, m
     if stored is None or stored.spec_version != version:
         stored = ServiceOutcome(service_id=service.id, spec_version=version, state=OutcomeState.ROLLING, since=view.now)
         marked = None
+    if service.stop is not None and not service.frozen:
+        rollback = completed_rollback(view, service)
+        return replace(stored, state=OutcomeState.PAUSED, cause=None, deadline=Deadline(), rollback=rollback)
     awaited = awaited_services(view, service)
     if (awaited and service.next is None) or (stored.state is OutcomeState.WAITING and not awaited):
         marked = None  # only all slots show that tasks are missing

@@ -6,6 +6,7 @@ The health values are:
 - `progressing`: it is converging without errors.
 - `degraded`: tasks fail or cannot be scheduled, and are retried.
 - `failed`: no progress is possible without user action.
+- `stopped`: a user has stopped it, and its tasks have ended.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from stackd.engine.slots.slots import (
     DesiredSpec,
     Slot,
     accepts_tasks,
+    is_down,
     is_finished,
     is_live,
     is_lost,
@@ -48,6 +50,7 @@ HEALTHY = "healthy"
 PROGRESSING = "progressing"
 DEGRADED = "degraded"
 FAILED = "failed"
+STOPPED = "stopped"
 
 
 class ServiceHealth(NamedTuple):
@@ -70,6 +73,7 @@ class ConditionKind(enum.StrEnum):
     GIVEN_UP = "given-up"
     WAITING = "waiting"
     TURN = "turn"
+    STOPPED = "stopped"
 
 
 class ServiceCondition(NamedTuple):
@@ -126,6 +130,10 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"being removed, {_count_phrase(left)} left")
     if service.spec not in view.specs:
         return ServiceCondition(FAILED, ConditionKind.FROZEN, f"the service's spec {service.spec} is missing")
+    if service.stop is not None:
+        if all(is_down(view, task) for task in view.each_task_of_service(service.id)):
+            return ServiceCondition(STOPPED, ConditionKind.STOPPED, f"stopped by {service.stop.by}")
+        return ServiceCondition(PROGRESSING, ConditionKind.STOPPED, f"being stopped by {service.stop.by}")
     if service.is_triggered:
         return None  # no deployment waits for its runs, or fails with them
     if (condition := _dependency_condition(view, service)) is not None:

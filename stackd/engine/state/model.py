@@ -37,6 +37,7 @@ from stackd.engine.state.status import (
     Volume,
     VolumeBackup,
 )
+from stackd.engine.state.stops import Stop
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.time_jumps import TimeJump
@@ -207,6 +208,8 @@ class Stack(Record, tag="stack"):
     environment: Annotated[str, since(6)] = ""
     preview: Annotated[Preview | None, since(6)] = None
     suffix: Annotated[str, since(6)] = ""
+    stop: Annotated[Stop | None, since(7)] = None
+    """Set while the whole stack is stopped. New services inherit it."""
 
     @property
     def key(self) -> str:
@@ -262,6 +265,7 @@ class Service(Record, tag="service"):
     knows_drain_order: Annotated[bool, since(7)] = False
     """False until its first deployment at feature level 7. Before, `x-stackd.drain: stop-first` was stored like an unset key.
     """
+    stop: Annotated[Stop | None, since(7)] = None
 
     @property
     def key(self) -> str:

@@ -18,7 +18,7 @@ class OutcomeState(enum.StrEnum):
     """For another service, such as a migration."""
     ROLLING = "rolling"
     PAUSED = "paused"
-    """By a user. An update that pauses itself has failed."""
+    """By a user, who may also have stopped the service. An update that pauses itself has failed."""
     CONVERGED = "converged"
     FAILED = "failed"
 

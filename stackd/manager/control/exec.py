@@ -15,6 +15,7 @@ from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RecordTaskAction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
@@ -23,6 +24,19 @@ from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import PREFIX_LENGTH, node_name, service_not_found
 from stackd.manager.dispatcher.exec_streams import ExecStream, ExecStreams
 from stackd.manager.dispatcher.session import SessionLookup
+
+
+def _classify(request: ExecRequest) -> tuple[str, str]:
+    """Return a request's text for the audit log, and the feature that its node needs. Raises Refused if it is invalid."""
+    if request.port:
+        if not 0 < request.port < 2**16:
+            raise Refused("spec.value.range", f"cannot forward to port {request.port}: ports are between 1 and 65535")
+        return f"forwarding a connection to port {request.port}", LEVEL_7_SPECS
+    if request.request:
+        return read_request(request.request).audit_text, TASK_REQUESTS_FEATURE
+    if not (request.command and request.command[0]):
+        raise Refused("exec.command", "no command was given")
+    return f"exec of {request.command[0]}", TASK_REQUESTS_FEATURE if request.detached else EXEC_FEATURE
 
 
 class ExecHandlers:
@@ -42,13 +56,10 @@ class ExecHandlers:
 
     @handles(EXEC)
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
-        if not request.request and not (request.command and request.command[0]):
-            raise Refused("exec.command", "no command was given")
         check_terminal_size(request.rows, request.columns)
-        action = read_request(request.request).audit_text if request.request else f"exec of {request.command[0]}"
+        action, needed = _classify(request)
         task = self._task(request.name)
         status = self._view.node_statuses.get(task.node_id)
-        needed = TASK_REQUESTS_FEATURE if request.request or request.detached else EXEC_FEATURE
         if status is None or needed not in status.description.features:
             where = node_name(self._view, task.node_id)
             raise Refused(
@@ -68,6 +79,7 @@ class ExecHandlers:
             columns=request.columns,
             detached=request.detached,
             request=request.request,
+            port=request.port,
         )
         async with aclosing(self.relay(task, command_request, caller)) as pieces:
             async for piece in pieces:
@@ -120,7 +132,7 @@ class ExecHandlers:
             found = [task for task in found if views.task_view(view, task).name == name]
             if not found and len(name) >= PREFIX_LENGTH:
                 found = [task for task in view.tasks.values() if task.id.startswith(name)]
-        if not found:
+        if not found and not (service and service.stop):
             raise service_not_found(view, name)
         running = [task for task in found if has_process(view.status_of(task.id).state)]
         if not running:

@@ -15,6 +15,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import ServiceView
 from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.commands.services import version_to_edit
+from stackd.engine.admit.commands.stops import affected_services
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
@@ -25,6 +26,7 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View
@@ -192,6 +194,15 @@ class ServiceHandlers:
     async def pause(self, request: control.PauseRequest, caller: Caller) -> ServiceView:
         name = find_service(self._view, request.name).name
         return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
+
+    @handles(control.SET_STOPPED)
+    async def set_stopped(self, request: control.SetStoppedRequest, caller: Caller) -> control.Services:
+        command = SetStopped(
+            stopped=request.stopped, stacks=request.stacks, services=request.services, principal=caller.principal
+        )
+        await self._writer.execute(command)
+        items = (self._show.service(one) for one in affected_services(self._view, command) if not one.removing)
+        return control.Services(items=tuple(items), index=self._writer.applied.index)
 
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
         """Submit a command that changes a service, preceded by any new spec that it refers to, and return the updated

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stackd.api.views import ACT, ProblemView, SourceView, StackView
-from stackd.engine.slots.health import DEGRADED, FAILED, HEALTHY, PROGRESSING
+from stackd.engine.slots.health import DEGRADED, FAILED, HEALTHY, PROGRESSING, STOPPED
 
-_HEALTH_ORDER = (HEALTHY, PROGRESSING, DEGRADED, FAILED)
+_HEALTH_ORDER = (STOPPED, HEALTHY, PROGRESSING, DEGRADED, FAILED)
 
 
 class StatusSummary(NamedTuple):

@@ -140,6 +140,8 @@ def _progress(view: View, revision: Revision) -> _Result:
 
 
 def _activity(view: View, service: Service, state: OutcomeState) -> str:
+    if service.stop is not None:
+        return f"{service.name} is stopped until `stackd start {service.name}`"
     canary = rollout.canary if (rollout := view.rollouts.get(service.id)) is not None else None
     if canary is not None and canary.has_tasks:
         return f"canary of {service.name} is {'waiting for a decision' if canary.phase is CanaryPhase.WAITING else 'running'}"

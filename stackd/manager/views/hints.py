@@ -10,7 +10,10 @@ import re
 from typing import NamedTuple
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
-from stackd.engine.state.model import Service
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.model import ENTRY_LABEL, Service, Task
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 
@@ -63,6 +66,11 @@ ADVICE = (
 )
 """Fixes for task errors. The first matching pattern is used."""
 
+_ENTRY_PORT = _advice(
+    r"(port |:)(80|443)\b.*already (in use|allocated)",
+    "stackd serves routes on this port: give {service} a route or another port, or run `stackd node update --entry off {node}`",
+)
+
 _FOR_NODES = (
     _advice(r"no space left|no room where", "free disk space on {node}; it then gets tasks again automatically"),
     _advice(r"no answer from its (Docker )?engine", "start Docker on {node}; run `stackd doctor` there for details"),
@@ -87,6 +95,26 @@ def format_advice(advice: Advice, service: Service, node: str) -> str:
     return advice.text.format(service=service.name, node=node or "its node")
 
 
+def advice_on_entry_port(view: View, task: Task | None, error: str) -> Advice | None:
+    """Return the fix for a task that wants port 80 or 443 of an entry node, where stackd's own proxy listens."""
+    node = view.nodes.get(task.node_id) if task is not None else None
+    return _ENTRY_PORT if node is not None and ENTRY_LABEL in dict(node.labels) and _ENTRY_PORT.pattern.search(error) else None
+
+
+def scale_command(view: View, service: Service, replicas: int) -> str:
+    return f"stackd service scale {service.name}={replicas}" + (" --override" if source_of(view, service.stack) else "")
+
+
+def undo_drift_step(view: View, name: str) -> str:
+    """Return the way to undo a change by hand in a stack of the source `name`. A suspended or held source doesn't sync."""
+    source, sync = view.sources.get(name), f"`stackd sync {name}`"
+    if source is not None and source.hold is not None and (current := latest_revision(view, name)) is not None:
+        return f"run `stackd rollback {current.label[:12]} --source {name}` to undo the change"
+    if source is not None and source.suspension is not None:
+        return f"run `stackd source resume {name}` and {sync} to undo the change"
+    return f"run {sync} to undo the change"
+
+
 def rollback_command(view: View, service: Service) -> str:
     """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole commit
     rather than just that service, so that the cluster still matches one commit.
@@ -94,4 +122,8 @@ def rollback_command(view: View, service: Service) -> str:
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
         return f"stackd service rollback {service.name}"
+    revision, rollout = view.revisions.get(service.revision), view.rollouts.get(service.id)
+    has_converged = revision is not None and revision.state is RevisionState.CONVERGED
+    if service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at):
+        return f"stackd service rollback {service.name} --override"  # no commit has made the change
     return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")

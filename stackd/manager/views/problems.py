@@ -26,6 +26,7 @@ from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import SYSTEM, NodeState, WaitReason
@@ -38,7 +39,14 @@ from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.canaries import canary_problem
 from stackd.manager.views.evidence import current_witness, pending_witness, symptom_problem, with_evidence
-from stackd.manager.views.hints import advice_on, advice_on_node, format_advice, rollback_command
+from stackd.manager.views.hints import (
+    advice_on,
+    advice_on_entry_port,
+    advice_on_node,
+    format_advice,
+    rollback_command,
+    undo_drift_step,
+)
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
@@ -91,7 +99,7 @@ def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
     """Sort the problems for `stackd status`: those that need action before the informational ones, then likely causes
     before their effects, then the newest first.
     """
-    latest_first = sorted(problems, key=lambda one: one.since or "", reverse=True)
+    latest_first = sorted(dict.fromkeys(problems), key=lambda one: one.since or "", reverse=True)
     return tuple(sorted(latest_first, key=lambda one: (one.level != ACT, _CAUSES_FIRST.get(one.kind, 2))))
 
 
@@ -108,6 +116,8 @@ def service_problem(
     """
     if service.removing:
         return None
+    if service.stop is not None and not service.frozen:
+        return _stop_problem(view, service, service.stop)
     if trouble is None:
         return _no_node_problem(view, service) if has_no_node(view, service) else _drift_problem(view, service)
     now, shortfall = now or view.now, find_shortfall(view, service)
@@ -143,6 +153,24 @@ def service_problem(
         expected=trouble.health == PROGRESSING and not needs_action,  # a user has paused the update
     )
     return with_evidence(view, problem, _telling_task(view, service, trouble))
+
+
+def _stop_problem(view: View, service: Service, stop: Stop) -> ProblemView:
+    """Return the reminder of a stop. The services of a stopped stack share one."""
+    stack, name, command = view.stacks.get(service.stack), service.name, "stackd start"
+    if stack is not None and stack.stop is not None and all(one.stop for one in view.services_of_stack(stack.name)):
+        stop, name, command = stack.stop, stack.name, "stackd stack start" if view.service_named(stack.name) else command
+    return ProblemView(
+        level=KNOW,
+        kind=ConditionKind.STOPPED.value,
+        subject=name,
+        stack=service.stack,
+        since=rfc3339(stop.at),
+        what=f"{name} was stopped by {stop.by}",
+        next=f"changes are stored, and take effect when you run `{command} {name}`",
+        source=source_of(view, service.stack),
+        expected=True,
+    )
 
 
 def _telling_task(view: View, service: Service, trouble: ServiceCondition) -> Task | None:
@@ -248,7 +276,7 @@ def _last_event(view: View, kind: str, subject: str) -> Instant:
 def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
     logs = f"run `stackd service logs {service.name}` to see the log"
     advice = (
-        advice_on(trouble.why)
+        advice_on_entry_port(view, trouble.task, trouble.why) or advice_on(trouble.why)
         if trouble.kind in (ConditionKind.FAILING, ConditionKind.GIVEN_UP, ConditionKind.UNDERWAY)
         else None
     )
@@ -336,7 +364,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         what, then = "was rolled back to its previous version", "deploy a version that works"
     elif service.override and stack is not None:
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
-        what, then = "was changed by hand", f"run `stackd sync {stack.owner.source}` to undo the change"
+        what, then = "was changed by hand", undo_drift_step(view, stack.owner.source)
     else:
         return None
     problem = ProblemView(

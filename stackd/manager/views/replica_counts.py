@@ -14,7 +14,7 @@ from stackd.spec.stack import ServiceMode
 
 def desired_task_count(view: View, service: Service) -> int:
     """Return the desired number of tasks: the replicas, a global service's node count, or a job's required completions."""
-    if service.removing:
+    if service.removing or (service.stop is not None and not service.iteration):
         return 0
     match service.settings.mode:
         case ServiceMode.REPLICATED:

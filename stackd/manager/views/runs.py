@@ -20,6 +20,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.views.hints import scale_command
 from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
 from stackd.spec.stack import ServiceMode
 
@@ -41,7 +42,7 @@ def next_scheduled_time(service: Service) -> Instant | None:
     StackdError if this host doesn't know the time zone.
     """
     runs = service.runs
-    if runs is None or not runs.schedule or runs.paused_at or service.removing or service.frozen:
+    if runs is None or not runs.schedule or runs.paused_at or service.removing or service.frozen or service.stop:
         return None
     return next_after(parse_schedule(runs.schedule), load_time_zone(runs.time_zone), runs.served_until)
 
@@ -155,7 +156,7 @@ def problems_of_job(view: View, service: Service, now: Instant) -> Iterator[Prob
             then = f"fix the dependency, or stop the run with `stackd run --stop {name}`"
             since = rfc3339(runs.current.started_at)
             yield problem(kind="run-blocked", since=since, what=f"the run of {name} can't start", why=why, next=then)
-    yield from _schedule_problems(service, runs, now, problem)
+    yield from _schedule_problems(view, service, runs, now, problem)
 
 
 def _blocking_reason(view: View, service: Service, waited_ns: int) -> str:
@@ -167,14 +168,16 @@ def _blocking_reason(view: View, service: Service, waited_ns: int) -> str:
     return why if is_failing or waited_ns > WAIT_TOLERATED else ""
 
 
-def _schedule_problems(service: Service, runs: Runs, now: Instant, problem: partial[ProblemView]) -> Iterator[ProblemView]:
+def _schedule_problems(
+    view: View, service: Service, runs: Runs, now: Instant, problem: partial[ProblemView]
+) -> Iterator[ProblemView]:
     name, settings = service.name, service.submitted.settings
     paused = partial(problem, level="know", kind="schedule-paused", what=f"the schedule of {name} is paused", expected=True)
     if runs.paused_at:
         then = f"run `stackd service resume {name}` to resume it"
         yield paused(since=rfc3339(runs.paused_at), why=f"paused by {runs.paused_by}", next=then)
     elif runs.schedule and settings.mode is ServiceMode.REPLICATED_JOB and not settings.replicas:
-        yield paused(why="the job has 0 replicas", next=f"run `stackd service scale {name}=1` to resume it")
+        yield paused(why="the job has 0 replicas", next=f"run `{scale_command(view, service, 1)}` to resume it")
     try:
         due = next_scheduled_time(service)
     except StackdError as error:

@@ -71,6 +71,7 @@ def service_view(
         rollout=_rollout_view(rollout, canary_view(view, service, rollout, canaries)) if rollout else None,
         frozen=service.frozen,
         removing=service.removing,
+        stopped=service.stop is not None,
         override=service.override,
         revision=service.revision,
         created_at=rfc3339(service.created_at),
@@ -99,6 +100,7 @@ def _outcome_view(view: View, service: Service, live: list[Task]) -> OutcomeView
         message=outcome.cause.detail if outcome.cause else "",
         rollback=outcome.rollback.detail if outcome.rollback else "",
         has_deadline=bool(service.submitted.settings.update.progress_deadline_ns) and not awaits_decision,
+        has_converged=outcome.has_converged,
         crashes=0 if outcome.state is OutcomeState.CONVERGED else sum(task.failures for task in own),
     )
 

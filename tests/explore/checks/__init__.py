@@ -9,5 +9,6 @@ from tests.explore.checks.gates import Gates, Previews
 from tests.explore.checks.migrations import Migrations
 from tests.explore.checks.results import Results
 from tests.explore.checks.rollbacks import Rollbacks
+from tests.explore.checks.stops import Stops
 
-CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews)
+CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops)

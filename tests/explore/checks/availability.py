@@ -15,6 +15,8 @@ class Availability(Check):
         self._taken = 0
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
+        self._is_unprotected = False
+        """True after a start, when there are no old replicas to keep if the newest release fails."""
 
     def committed(self, release):
         self._replicas = min(self._replicas, release.replicas)
@@ -29,7 +31,7 @@ class Availability(Check):
     def exited(self, process):
         if (process.stack, process.role) != (STACK, "web") or process.healthy_at > self.world.now():
             return
-        if process.exit_code == KILLED or process in self._evicted:
+        if self.run.is_stopped or process.exit_code == KILLED or process in self._evicted:
             self._taken += 1
         else:
             needed = self._replicas - self._allowance - self._taken
@@ -39,7 +41,16 @@ class Availability(Check):
         for process, port in self.world.backends().values():
             self.require(port == process.build.port, "requests go to the wrong port", process, port)
 
+    def step_began(self, step):
+        if step.name == "start":
+            self._is_unprotected = True
+
     async def settled(self):
+        if self.run.is_stopped:
+            return
+        if self._is_unprotected and not all(one.is_good for one in self.run.commits.values()):
+            return
+        self._is_unprotected = False
         serving, placeable = self._serving(), self.run.placeable(self._replicas)
         self._taken = min(self._taken, self._replicas - placeable)
         has_failed = self.run.is_paused or not all(one.is_good for one in self.run.commits.values())

@@ -26,6 +26,8 @@ class Corrections(Check):
         self._due = release
 
     async def settled(self):
+        if self.run.is_stopped:
+            return  # the release is due after the start
         run, (release, self._due) = self.run, (self._due, None)
         if release is None or not release.is_good:
             return

@@ -20,14 +20,14 @@ class Results(Check):
         place, ours = next((place, one) for place, one in enumerate(history) if one.id == command.revision)
         is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in history[:place])
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
-        if ours.result == "rolling" and any(step.name == "pause" for step in self.run.steps):
+        if ours.result == "rolling" and any(step.name in ("pause", "stop") for step in self.run.steps):
             expected = EXIT_CODES["failed"]  # the command doesn't wait for a person
         self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
 
     async def settled(self):
         run, history = self.run, await self.run.history("")
         if not run.is_paused:
-            self.require(all(one.result != "rolling" for one in history), "a deployment never ends")
+            self.require(run.is_stopped or all(one.result != "rolling" for one in history), "a deployment never ends")
             waiting = [one for one in run.commands if one.exit_code is None]
             self.require(not waiting, "a command never ends", *waiting)
         for source in (await self.world.call(SOURCES, Empty())).items:
@@ -48,4 +48,4 @@ class Results(Check):
             if result.state == "converged":
                 deployed = run.commits[result.included_in or commit]
                 self.require(deployed.is_good and deployed.build in served, "a commit succeeds without working", release)
-            self.require(run.is_paused or result.state != "rolling", "a commit never gets a result", release)
+            self.require(run.awaits_user or result.state != "rolling", "a commit never gets a result", release)

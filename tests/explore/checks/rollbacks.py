@@ -11,6 +11,8 @@ class Rollbacks(Check):
         super().__init__(run)
         self._requested = set()
         """The builds that a commit has asked for, and that the service hasn't been given since."""
+        self._started = None
+        """The build at the latest `stackd start`, which is no update and has no failure action."""
         self._undone = None
         """The build that the latest `service rollback` has left. Repeating the command returns to it."""
 
@@ -22,6 +24,8 @@ class Rollbacks(Check):
         self._requested.add(release.build)
 
     def step_began(self, step):
+        if step.name == "start" and not self.shape.reverts:
+            self._started = self.world.definitions[WEB].build
         if step.name == "new-leader":  # its first sync repairs drift
             self._requested.add(self.run.release.build)
 
@@ -40,7 +44,9 @@ class Rollbacks(Check):
         self._undone = before.build if is_manual else None
 
     async def settled(self):
+        if self.run.is_stopped:
+            return  # a release can fail only after the start
         is_automatic = self.shape.reverts or self.shape.failure_action == "rollback"
         if is_automatic and not self.run.is_paused:
             build = self.world.definitions[WEB].build
-            self.require(build.is_good, "a failed release isn't rolled back", build)
+            self.require(build.is_good or build == self._started, "a failed release isn't rolled back", build)

@@ -21,7 +21,19 @@ BACKUP_SECONDS = 85
 DATA_OPERATIONS = set()
 """The names of this module's operations."""
 
-NEIGHBOURS = {"good", "crash", "rollback", "drain", "activate", "lose-node", "return-node", "kill-task", "new-leader"}
+NEIGHBOURS = {
+    "good",
+    "crash",
+    "rollback",
+    "drain",
+    "activate",
+    "lose-node",
+    "return-node",
+    "kill-task",
+    "new-leader",
+    "stop",
+    "start",
+}
 """The other operations that are tried on shapes with rows."""
 
 

@@ -22,6 +22,8 @@ GUESSES = {
     "exec -it -n shop web -- ls -l": "exec -i -t shop_web ls -l",
     "scale deployment/web --replicas=3": "service scale web=3",
     "set image deployment/shop_web web=nginx:2": "service update shop_web --image nginx:2",
+    "rollout restart deployment/web -n shop": "service restart shop_web",
+    "wait --for=condition=ready deployment/web --timeout=60": "wait web --timeout 60s",
     "node drain host1": "node update host1 --availability drain",
     "create secret generic db --from-file=p.txt": "secret create db p.txt",
     "create job --from=cronjob/report once": "run report",
@@ -79,5 +81,6 @@ def test_the_arguments_of_a_program_are_left_alone():
 
 def test_apply_takes_a_directory_and_a_dry_run_only_plans(stackd, tmp_path):
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: nginx}}\n")
+    assert stackd("apply", "").code == 64
     assert stackd("apply", str(tmp_path), "--dry-run").code == 0
     assert [method for method, _ in stackd.control.calls if method in (PLAN, APPLY)] == [PLAN]

@@ -9,6 +9,7 @@ import pytest
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs, run_inputs
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Source, SpecRow
@@ -86,6 +87,8 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.SetSpec, {**web, "spec": spec_digest(spec), "settings": settings()}
     yield inputs.PauseService, web
     yield inputs.PauseService, {**web, "resume": True}
+    yield SetStopped, {"services": (web["name"],), "stopped": True}
+    yield SetStopped, {"services": (web["name"],), "stopped": False}
     yield inputs.CreateService, {"name": "solo", "stack": "", "spec": spec_digest(spec), "settings": settings()}
     yield inputs.RollbackService, web
     yield inputs.ScaleService, {**web, "replicas": 2}

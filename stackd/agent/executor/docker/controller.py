@@ -243,9 +243,16 @@ class DockerController:
         code = container.last_probe_code
         return Startup(container.pid, describe_failed_check(code, container.last_probe) if code else "")
 
+    def _is_visible(self, pid: int) -> bool:
+        """Return False if the container's PID is that of another host or PID namespace."""
+        return bool(self._container.id and self._container.id in read_kernel_file(f"/proc/{pid}/cgroup"))
+
+    def bound_port(self, pid: int, port: int) -> int | None:
+        return port if self._is_visible(pid) else None
+
     def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
-        if not self._container.id or self._container.id not in read_kernel_file(f"/proc/{pid}/cgroup"):
-            return None  # the PID is that of another host or PID namespace
+        if not self._is_visible(pid):
+            return None
         spec = self._context.spec
         if any(one.network == "host" for one in spec.networks):
             return host_sockets({port.target: port.target for port in spec.ports if port.protocol == "tcp"})

@@ -178,6 +178,11 @@ class ProcessController:
     async def startup(self) -> Startup | None:
         return self._startup
 
+    def bound_port(self, pid: int, port: int) -> int | None:
+        is_assigned = self._is_published and not self._has_own_network
+        is_declared = any(one.target == port for one in self._context.spec.ports)
+        return min(self._targets(), default=port) if is_assigned and is_declared else port
+
     def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
         if self._has_own_network:
             return own_sockets(pid)

@@ -25,6 +25,7 @@ from stackd.base.numbers import whole_number
 from stackd.base.time import Duration
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_tasks
 from stackd.cli.commands.services.create_update import create, update
+from stackd.cli.commands.services.lifecycle import restart, start, stop
 from stackd.cli.commands.services.logs import logs
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -45,6 +46,9 @@ def service() -> None:
 service.add_command(create)
 service.add_command(update)
 service.add_command(logs)
+service.add_command(restart)
+service.add_command(stop)
+service.add_command(start)
 
 
 @service.command(epilog=example("stackd service ls", "stackd service ls -o json"))

@@ -8,6 +8,7 @@ from stackd.api.control.service import REMOVE_STACK, SERVICES, STACKS, TASKS, Li
 from stackd.api.rpc.method import Empty
 from stackd.api.views import StackView
 from stackd.base.time import SECOND, Instant
+from stackd.cli.commands.services.lifecycle import restart, start, stop
 from stackd.cli.commands.stacks.deploy import deploy
 from stackd.cli.commands.stacks.preview import previews_of
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
@@ -29,6 +30,9 @@ def stack() -> None:
 
 
 stack.add_command(deploy)
+stack.add_command(restart)
+stack.add_command(stop)
+stack.add_command(start)
 
 
 @stack.command(epilog=example("stackd stack ls"))

@@ -394,6 +394,7 @@ class _Deployment:
                 environment=environment,
                 preview=preview,
                 suffix=suffix,
+                stop=present.stop if present else None,
             )
         )
         kind = "stack.changed" if present else "stack.created"
@@ -531,6 +532,7 @@ class _Deployment:
             spec_version=draft.next_version,
             revision=self.revision_id,
             iteration=int(one.settings.mode in JOB_MODES),
+            stop=row.stop if (row := draft.stacks.get(stack.name)) else None,
             knows_drain_order=True,
             allowed=allowed,
         )

@@ -52,6 +52,7 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
         iteration=int(given.settings.mode in JOB_MODES),
         knows_drain_order=True,
         allowed=allowed,
+        stop=stack.stop if (stack := draft.stacks.get(given.stack)) else None,
     )
     draft.put(service, "created manually")
     check_ports(draft, [service])

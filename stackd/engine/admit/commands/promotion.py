@@ -16,6 +16,7 @@ from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.promotion import promotion_of, revisions_of
 from stackd.engine.state.values import RevisionState, SourceKind
 from stackd.engine.state.view import View
@@ -148,16 +149,21 @@ def track_health(draft: Draft, dirty: Dirty) -> None:
         is_due = own or revision.id in draft.changed(Revision) or draft.changed(Source)
         if revision.healthy_since and _has_relapsed(draft, dirty, revision, own):
             draft.put(replace(revision, healthy_since=Instant(0)))
-        elif not revision.healthy_since and is_due and has_converged_now(draft, revision):
+        elif not revision.healthy_since and is_due and _runs_whole(draft, revision):
             draft.put(replace(revision, healthy_since=draft.now))
+
+
+def _runs_whole(draft: Draft, revision: Revision) -> bool:
+    paused = filter(None, (draft.services.get(one.key) for one in draft.outcomes_in(OutcomeState.PAUSED)))
+    return not any(row.stop and row.stack in revision.stacks for row in paused) and has_converged_now(draft, revision)
 
 
 def _has_relapsed(draft: Draft, dirty: Dirty, revision: Revision, marked: list[Service]) -> bool:
     """Return True if a revision that had converged is no longer healthy: one of the `marked` services is failing, or was
-    changed or removed by hand.
+    stopped, changed or removed by hand.
     """
     changed = {row.stack for row in marked if row.id in draft.changed(Service)}
     if changed and is_redefined(draft, revision, changed):
         return True
     present = (row for row in marked if not row.removing)
-    return any(service_health(draft, row, dirty.services[row.id]).health in (DEGRADED, FAILED) for row in present)
+    return any(row.stop or service_health(draft, row, dirty.services[row.id]).health in (DEGRADED, FAILED) for row in present)

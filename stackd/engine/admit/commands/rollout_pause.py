@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.engine.admit.commands.canary import promote_canary
 from stackd.engine.admit.commands.runs import pause_schedule
 from stackd.engine.admit.inputs import Applied, PauseService
-from stackd.engine.admit.refusal import Refusal, service_of
+from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.slots.canary import put_canary
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import put_rollout, start_rollout
@@ -23,6 +23,7 @@ def pause_service(draft: Draft, dirty: Dirty, given: PauseService) -> Applied:
     service = service_of(draft, given.name)
     if service.is_triggered:
         return pause_schedule(draft, service, given)
+    check_not_stopped(service, "resume" if given.resume else "pause")
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version or rollout.state not in (*ACTIVE, *PAUSED):
         hint = f"run `stackd service rollback {service.name}` to undo the last change"

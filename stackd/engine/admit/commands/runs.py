@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Applied, PauseService
-from stackd.engine.admit.refusal import Refusal, service_of
+from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
 from stackd.engine.slots.deployed_jobs import stop_job
 from stackd.engine.slots.job_attempts import finishing_job
@@ -29,7 +29,7 @@ def serve_scheduled_time(draft: Draft, dirty: Dirty, given: ScheduledTime) -> Ap
     handled, so that any number of missed times starts one run.
     """
     service = draft.services.get(given.service)
-    if service is None or service.removing or not service.is_triggered:
+    if service is None or service.removing or service.stop or not service.is_triggered:
         return Applied(changed=False)
     service = with_current_schedule(draft, service)
     runs = service.runs
@@ -54,6 +54,7 @@ def start_run(draft: Draft, dirty: Dirty, given: StartRun) -> Applied:
     if service.one_off is not None:
         hint = f"run `stackd run {service.one_off.service} COMMAND`"
         raise Refusal("run.not_job", f"cannot run {service.name} again: it is a one-off command", hint)
+    check_not_stopped(service, "run")
     if _is_scaled_to_zero(service):
         raise Refusal("run.no_replicas", f"cannot run {service.name}: it has 0 replicas", "remove its deploy.replicas")
     if service.is_triggered:
@@ -81,7 +82,7 @@ def stop_run(draft: Draft, dirty: Dirty, given: StopRun) -> Applied:
         return _stop_deployed_job(draft, dirty, service, given)
     if not service.is_triggered:
         message = f"cannot stop a run of {service.name}: it is not a job"
-        raise Refusal("run.not_job", message, f"run `stackd service scale {service.name}=0` to stop its tasks")
+        raise Refusal("run.not_job", message, f"run `stackd stop {service.name}` to stop its tasks")
     run = current_run(service)
     if run is None or given.iteration not in (0, run.iteration):
         raise Refusal("run.none", f"cannot stop a run of {service.name}: none is in progress")

@@ -72,6 +72,7 @@ export const STATUS_CLASS = {
   error: 'bad',
   unknown: 'idle',
   healthy: 'ok',
+  stopped: 'idle',
   progressing: 'progress',
   degraded: 'warn',
   failed: 'bad',

@@ -103,7 +103,7 @@ DEPLOYER = f"""{VIEWER}
     Control: StartRun StopRun FollowRun
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
-    Control: Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
+    Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
     Control: ResumeBackups PlanServiceCommand
     Content: Send
 """
@@ -113,7 +113,7 @@ LIMITED = """
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
-    Control: Apply Sync CommitResult Scale Update Pause Rollback RemoveService RemoveStack PlanServiceCommand
+    Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanServiceCommand
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume
     Content: Send

@@ -145,6 +145,8 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (control.SCALE, control.ScaleRequest(name=service.name, replicas=1)),
         (control.UPDATE, control.UpdateRequest(name=service.name, env_add=(f"A={stack}",))),
         (control.UPDATE, control.UpdateRequest(name=service.name, force=True)),
+        (control.SET_STOPPED, control.SetStoppedRequest(stopped=False, services=(service.name,))),
+        (control.SET_STOPPED, control.SetStoppedRequest(stopped=False, stacks=(service.stack,))),
         (control.PAUSE, control.PauseRequest(name=service.name)),
         (control.ROLLBACK, named),
         (control.UPDATE_CONTENT, control.ContentRequest(kind=ExternalKind.SECRET, name=manual, data=b"1")),

@@ -31,7 +31,7 @@ def options_in(key):
     ],
 )
 def test_every_option_has_a_key_unless_it_is_meant_to_be_typed(command, section, only_typed):
-    options = {max(one.opts, key=len) for one in command.params} - {"--output", "--host", "--context"}
+    options = {max(one.opts, key=len) for one in command.params} - {"--output", "--json", "--data-dir", "--host", "--context"}
     assert options == options_in(section) | only_typed
 
 

@@ -267,7 +267,7 @@ def test_apply_exits_with_3_if_the_daemon_refuses(stackd: CliRunner, shop: str) 
 def test_apply_without_files_is_a_usage_error(stackd: CliRunner) -> None:
     ended = stackd("apply")
     assert ended.code == 64
-    assert "stackd apply -f stack.yaml" in ended.err
+    assert "stackd apply -f ." in ended.err
 
 
 def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: CliRunner, tmp_path: Path) -> None:

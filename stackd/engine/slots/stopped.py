@@ -1,0 +1,24 @@
+"""The orchestrator of a stopped service: it has no tasks, except for the records of a job's finished runs (design/054)."""
+
+from __future__ import annotations
+
+from stackd.engine.slots import jobs
+from stackd.engine.slots.fill import empty_slot
+from stackd.engine.slots.orphans import orphan_lost
+from stackd.engine.slots.rollout import open_rollout
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import has_completed
+from stackd.engine.slots.volumes import reconcile_volumes
+
+
+def reconcile(slots: SlotSet) -> None:
+    """Empty the slots, so that a start fills them whatever the restart policy is."""
+    draft, service = slots.draft, slots.service
+    reconcile_volumes(slots)
+    if service.iteration:
+        jobs.end_earlier_iterations(slots)
+    for slot in draft.budgeted(service.id, slots):
+        if not service.iteration or not all(has_completed(draft, task) for task in slot.live):
+            empty_slot(slots, slot, "the service was stopped")
+    orphan_lost(slots)
+    open_rollout(draft, service, todo=0, moving=0)  # ends the update to a version that has been replaced

@@ -1,0 +1,18 @@
+"""The record of a user's request to keep a stack or service stopped (design/054)."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.records import Record
+from stackd.base.time import Instant
+
+
+class Stop(Record):
+    """A stop by the user `by`. `paused_rollout` is the generation of the update that it paused, which a start resumes."""
+
+    needs_level: ClassVar[int] = 7
+
+    by: str
+    at: Instant
+    paused_rollout: int = 0

@@ -1,0 +1,90 @@
+"""Provokes problems under each kind of owner and gate, runs the commands in their hints, and checks that they help."""
+
+import re
+import shlex
+
+import pytest
+
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from tests.explore.operations import commit, is_window_open
+from tests.explore.search import simulation
+from tests.explore.shapes import SHAPES, SOURCE, STACK, WEB, Build
+
+OWNERS = {
+    "git": ("stop-first", ""),
+    "by hand": ("stop-first", f"source rm {SOURCE}"),
+    "suspended": ("stop-first", f"source suspend {SOURCE}"),
+    "held": ("stop-first", ""),
+    "approval": ("approval", ""),
+    "window": ("window", ""),
+}
+
+PROBLEMS = {
+    "stopped stack": ("stopped", [f"stop {STACK}"]),
+    "stopped service": ("stopped", [f"stop {WEB}"]),
+    "paused by a user": ("paused", [f"restart -d {WEB}", f"service pause {WEB}"]),
+    "drift": ("by-hand", [f"service scale {WEB}=2 --override"]),
+    "failed update": ("paused", [f"service update {WEB} --override --timeout 0 --image web:{Build(9, 'crash')}"]),
+    "suspension": ("suspended", [f"source suspend {SOURCE}"]),
+}
+
+CASES = [
+    pytest.param(owner, problem, marks=() if owner == "git" or problem == "drift" else pytest.mark.long)
+    for owner in OWNERS
+    for problem in PROBLEMS
+    if not (owner == "by hand" and problem in ("drift", "suspension"))
+]
+
+
+async def enter(run, line):
+    command = await run.world.start(*shlex.split(line))
+    for _ in range(200):
+        if command.exit_code is not None:
+            break
+        await run.wait(1)
+    return command
+
+
+async def hints_of(run, kind):
+    return [one.next for one in (await run.world.call(STATUS, Empty())).problems if one.kind == kind]
+
+
+async def follow_hint(run, kind):
+    (hint,) = await hints_of(run, kind)
+    lines = re.findall(r"`stackd ([^`]*)`", hint)
+    assert lines, hint
+    for line in lines:
+        command = await enter(run, line)
+        assert command.exit_code == 0, (line, command.output)
+    await run.wait(30)
+    assert not await hints_of(run, kind), hint
+
+
+async def release(run, kind):
+    await commit(run, run.release._replace(build=Build(len(run.commits), kind)))
+    await run.wait(30)
+
+
+@pytest.mark.parametrize(("owner", "problem"), CASES)
+def test_a_hint_ends_its_problem(owner, problem):
+    (shape, preparation), (kind, causes) = OWNERS[owner], PROBLEMS[problem]
+    with simulation(SHAPES[shape], seed=1) as (run, advance):
+        if owner == "held":
+            advance(release(run, "good"))
+            preparation = "rollback"
+        for line in filter(None, (preparation, *causes)):
+            advance(enter(run, line))
+        advance(follow_hint(run, kind))
+
+
+@pytest.mark.parametrize(
+    ("shape", "build", "kind"),
+    [("stop-first", "crash", "paused"), ("approval", "good", "approval"), ("window", "good", "window")],
+)
+def test_the_hint_for_a_commit_ends_its_problem(shape, build, kind):
+    with simulation(SHAPES[shape], seed=1) as (run, advance):
+        while is_window_open(run):
+            advance(run.wait(1))
+        advance(release(run, build))
+        advance(follow_hint(run, kind))
