@@ -106,6 +106,8 @@ for _kind in ("good", "crash", "sick", "unpullable"):
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))
 # A wrong build passes its health check, but answers requests with errors.
 operation("wrong", lambda run: run.shape.has_smoke_test or run.shape.has_canary)(partial(release, kind="wrong"))
+# It passes an early and a regular health check, and crashes within the monitor period.
+operation("late-crash", lambda run: run.shape.on_docker)(partial(release, kind="late-crash"))
 operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
 

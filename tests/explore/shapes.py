@@ -66,6 +66,7 @@ class Shape:
     has_staging: bool = False
     has_rows: bool = False
     is_declared: bool = False
+    on_docker: bool = False
     reverts: bool = False
     gate: str = ""
     prelude: tuple[str, ...] = ()
@@ -134,6 +135,7 @@ SHAPES = {
         Shape("stop-first"),
         Shape("start-first", order="start-first", has_route=True),
         Shape("auto-rollback", replicas=2, failure_action="rollback", max_attempts=2, has_worker=True),
+        Shape("docker", on_docker=True),
         Shape("one-per-node", one_per_node=True),
         Shape("global", is_global=True),
         Shape("pipeline", replicas=2, has_database=True, has_migration=True, has_smoke_test=True, reverts=True),

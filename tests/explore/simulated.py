@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path
 from unittest import mock
 
+import msgspec
+
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import Unavailable
 from stackd.daemon.options import UpOptions
@@ -123,6 +125,8 @@ class SimulatedWorld:
         for node in self.cluster.nodes:
             node.labels = (("disk", "true"),) * (node.host is self._hosts[0]) + ((ENTRY_LABEL, "on"),) * shape.has_route
             node.host.behaviour_of = self._behaviour_of
+            if shape.on_docker:
+                node.host.description = msgspec.structs.replace(node.host.description, executors=("docker",))
             node.host.watchers.append(self._on_start)
             node.host.exit_watchers.append(self._on_exit)
 
@@ -278,7 +282,9 @@ class SimulatedWorld:
             return ImageBehaviour(exits_after=1)
         if lifetime := {"crash": 1, "sick": UNHEALTHY_SECONDS}.get(build.kind):
             return ImageBehaviour(start_seconds=_NEVER, exits_after=lifetime, exit_code=1)
-        return ImageBehaviour(start_seconds=HEALTHY_SECONDS)
+        lag = 3 * self._shape.on_docker
+        healthy = ImageBehaviour(start_seconds=HEALTHY_SECONDS, regular_check_seconds=lag)
+        return replace(healthy, exits_after=HEALTHY_SECONDS + lag + 4, exit_code=1) if build.kind == "late-crash" else healthy
 
     def _on_start(self, host, container):
         stack, healthy_at = container.slot.partition("_")[0], container.healthy_at
