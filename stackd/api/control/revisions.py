@@ -37,6 +37,13 @@ class EvidenceView(View, frozen=True, kw_only=True):
     last_lines: tuple[str, ...]
 
 
+class PhaseView(View, frozen=True, kw_only=True):
+    """A part of a deployment's duration. `name` is pull, jobs, start (until the health check passes), monitor or other."""
+
+    name: str
+    seconds: float
+
+
 class RevisionView(View, frozen=True, kw_only=True):
     """A deployment, or a commit that was not deployed (which has no `id`).
 
@@ -69,6 +76,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     left: tuple[str, ...] = ()
     evidence: tuple[EvidenceView, ...] = ()
     newer: str = ""
+    phases: tuple[PhaseView, ...] = ()
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from stackd.engine.outcome.failure_evidence import evidence_of
 from stackd.engine.outcome.members import Member, Membership, later_revision, members_of, redefined_stacks
+from stackd.engine.outcome.phases import phases_of
 from stackd.engine.outcome.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
@@ -235,7 +236,8 @@ def _is_all_new(view: View, revision: Revision) -> bool:
 
 
 def _finish(draft: Draft, revision: Revision, result: Result) -> None:
-    row = _put_result(draft, replace(revision, finished_at=draft.now, covers_all_services=True), result)
+    finished = replace(revision, finished_at=draft.now, covers_all_services=True, phases=phases_of(draft, revision))
+    row = _put_result(draft, finished, result)
     stack = row.stacks[0] if len(row.stacks) == 1 else ""
     draft.event(f"revision.{row.state}", row.label, row.message, stack=stack, principal=row.principal, revision=row.id)
 

@@ -484,6 +484,8 @@ class Revision(Record, tag="revision"):
     cause: Annotated[Cause | None, since(OUTCOMES_LEVEL)] = None
     has_outcomes: Annotated[bool, since(OUTCOMES_LEVEL)] = False
     problem: Annotated[str, since(7)] = ""
+    phases: Annotated[tuple[tuple[str, Duration], ...], since(7)] = ()
+    """The parts of its duration (`outcome.phases`)."""
 
     @property
     def key(self) -> str:

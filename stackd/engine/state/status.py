@@ -108,6 +108,8 @@ class TaskStatus(Record, tag="task-status"):
     """The sockets of a running task, or None if they are unknown."""
     serves_early: Annotated[bool, since(7)] = False
     """True while a STARTING task takes traffic, because it has passed an early health check."""
+    prepared_at: Annotated[Instant, since(7)] = Instant(0)
+    started_at: Annotated[Instant, since(7)] = Instant(0)
 
     @property
     def is_ready(self) -> bool:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import EvidenceView, PhaseView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
@@ -104,6 +104,7 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         back_from=revision.back_from,
         approved_by=revision.approved_by,
         left=revision.left,
+        phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),
         evidence=tuple(_evidence_view(view, one) for one in revision.evidence),
     )
 

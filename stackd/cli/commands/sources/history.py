@@ -127,6 +127,7 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
         "Not deployed": ", ".join(revision.left),
         "Result": revision.result.replace("_", " "),
         "Took": _duration(revision),
+        "Spent on": ", ".join(f"{one.name} {one.seconds:g} s" for one in revision.phases if one.seconds),
         "Message": revision.message,
         "Previously": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
         "Stacks": ", ".join(revision.stacks),

@@ -196,9 +196,12 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False
     ran = reported.state in (TaskState.RUNNING, TaskState.COMPLETE)
+    started = ran or reported.state is TaskState.STARTING
     status = msgspec.structs.replace(
         _with_oom_kills(draft, task, before, reported),
         at=draft.now,
+        prepared_at=before.prepared_at or (draft.now if started or reported.state is TaskState.READY else Instant(0)),
+        started_at=before.started_at or (draft.now if started else Instant(0)),
         running_at=before.running_at or (draft.now if ran else Instant(0)),
         container_id=reported.container_id or before.container_id,
         reason="",
