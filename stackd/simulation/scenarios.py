@@ -157,6 +157,20 @@ async def update_stalls(driver: ScenarioDriver) -> None:
     await driver.deploy(first)
 
 
+async def update_waits_for_missing_volume(driver: ScenarioDriver) -> None:
+    """Add a volume whose data can't be restored. The update outlasts its deadline, until the user chooses an empty start."""
+    await driver.deploy(service := with_deadline(a_service(), 20.0))
+    volume = Mount(type=MountType.VOLUME, target="/data", source="shop_data")
+    service = with_task(service, container=msgspec.structs.replace(service.task.container, mounts=(volume,)))
+    settings = msgspec.structs.replace(service.settings, restores_missing=True)
+    await driver.start_deploy(msgspec.structs.replace(service, settings=settings))
+    await asyncio.sleep(120.0)
+    if driver.running or driver.rollout is not RolloutState.UPDATING:
+        raise Violation("the update did not wait for the volume's data")
+    await driver.cluster.submit(ReleaseVolume(name="shop_data", principal=SYSTEM))
+    await driver.cluster.wait_converged()
+
+
 async def update_stalls_during_drain(driver: ScenarioDriver) -> None:
     """Drain a node while a rolling update is stalled by a slow image pull. The update's status message must not claim to be
     waiting for a task that is already running.
@@ -469,6 +483,7 @@ SCENARIOS: dict[str, Scenario] = {
         task_crashes_on_paused_node,
         update_fails_without_previous_spec,
         update_stalls,
+        update_waits_for_missing_volume,
         update_stalls_during_drain,
         update_fails_in_every_slot,
         update_pauses_with_prepared_tasks,
