@@ -8,17 +8,18 @@ import os
 from pathlib import Path
 
 from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings
+from stackd.gitops.partial_settings import load_valid_settings
+from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings
 
 
 def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:
     """Return the nearest directory that has a `.stackd.yaml`, searching from `folder` up to the root of its git checkout, and
-    that file's settings. If there is none, return `folder` and the default settings.
+    that file's valid settings. If there is none, return `folder` and the default settings.
     """
     folder = Path(os.path.abspath(folder))
     for root in (folder, *folder.parents):
         if os.path.isfile(root / SETTINGS_FILE):
-            return root, load_settings(DirectoryFiles(root))[0]
+            return root, load_valid_settings(DirectoryFiles(root))[0]
         if os.path.exists(root / ".git"):
             break
     return folder, NO_SETTINGS

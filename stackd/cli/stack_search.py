@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
 from stackd.gitops.load_options import excluded_stack
 from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
+from stackd.gitops.partial_settings import load_valid_settings
 from stackd.gitops.settings import NO_SETTINGS, load_settings
 
 
@@ -44,15 +45,15 @@ def find_stacks(
         raise click.UsageError(f"no stack files specified; use -f, as in `{ctx.command_path} -f .` for this directory", ctx)
     read_variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
     candidates: list[Candidate] = []
-    problems: list[Problem] = []
+    problems = list(_settings_mistakes(selection.paths, is_strict=is_strict))
     skipped: dict[str, str] = {}
     for path in map(Path, selection.paths):
         if not path.is_dir():
             candidates.append(_explicit_file(path, selection))
             continue
-        found = _in_directory(path, selection, environment, new_names, is_strict)
+        found = _in_directory(path, selection, environment, new_names)
         if not found.candidates and found.skipped and not new_names:
-            found = _in_directory(path, selection, environment, new_names=True, is_strict=is_strict)
+            found = _in_directory(path, selection, environment, new_names=True)
         candidates += found.candidates
         problems += found.problems
         skipped |= found.skipped
@@ -60,6 +61,17 @@ def find_stacks(
         message = f"no stack file in {', '.join(selection.paths)}"
         raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
     return _in_environment(FoundStacks(candidates, problems, skipped, {}), selection, environment)
+
+
+def _settings_mistakes(paths: Iterable[str], *, is_strict: bool) -> Iterator[Problem]:
+    """Yield the mistakes in each `.stackd.yaml` that applies to `paths`. With `is_strict`, those of a directory that is itself
+    selected are errors.
+    """
+    selected = {Path(os.path.abspath(path)): Path(path) for path in paths}
+    for root in dict.fromkeys(enclosing_source(path if path.is_dir() else path.resolve().parent)[0] for path in selected):
+        load = load_settings if is_strict and root in selected else load_valid_settings
+        shown = selected.get(root) or Path(os.path.relpath(root))
+        yield from (relative_to_root(shown, one) for one in load(DirectoryFiles(root))[1])
 
 
 def listed_environments(paths: Iterable[str]) -> list[str]:
@@ -99,11 +111,9 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
     return found._replace(candidates=[one for one in found.candidates if one.display_path not in found.excluded.values()])
 
 
-def _in_directory(
-    root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool, is_strict: bool
-) -> FoundStacks:
+def _in_directory(root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool) -> FoundStacks:
     """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
-    tree, (settings, errors) = DirectoryTree(root, confined=False), load_settings(DirectoryFiles(root))
+    tree, (settings, errors) = DirectoryTree(root, confined=False), load_valid_settings(DirectoryFiles(root))
     if is_inside := settings is NO_SETTINGS and not errors:
         settings = replace(settings, environments=enclosing_source(root)[1].environments)
     settings = settings.for_environment(named_environment(selection))
@@ -124,11 +134,9 @@ def _in_directory(
         if not outcomes[file].is_stack:
             ignored[file.path] = problems
     skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
-    severity = "error" if is_strict else "warning"  # `apply` has always worked without valid settings
-    general = (*(replace(one, severity=severity) for one in errors), *found.problems)
     return FoundStacks(
         [candidate for file, candidate in candidates.items() if file.path not in skipped and file.path not in ignored],
-        [*(relative_to_root(root, one) for one in general), *(one for each in ignored.values() for one in each)],
+        [*(relative_to_root(root, one) for one in found.problems), *(one for each in ignored.values() for one in each)],
         {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
         {},
     )
