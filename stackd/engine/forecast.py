@@ -373,5 +373,7 @@ def forecast(
     If `ahead` is False, only apply the commands, without simulating the nodes. `store` is modified, so pass a copy of the live
     store. `abandoned` is called repeatedly, and the simulation stops early when it returns True.
     """
-    run = ForecastRun(store, now, timings or TaskTimings())
-    return run.run(inputs, abandoned) if ahead else run.begin(inputs)
+    if ahead:
+        return ForecastRun(store, now, timings or TaskTimings()).run(inputs, abandoned)
+    # Callers apply one command after another to the same copy, and a repeated ID would overwrite an earlier service.
+    return ForecastRun(store, now, timings or TaskTimings(), seed=b"version %d" % store.view.version).begin(inputs)

@@ -124,3 +124,14 @@ def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and
         assert "seeded from it only once" in stack_view(manager.view, manager.view.stacks["a"]).warnings[0].message
 
     play(story)
+
+
+def test_port_clash_between_two_new_stacks_skips_only_the_second(tmp_path):
+    async def story(manager):
+        repository = await following(manager)
+        clash = {f"{name}.yaml": stack(name, "ports: ['80:80']") for name in "ab"}
+        with pytest.raises(StackdError, match="skipped stack b"):
+            await push(repository, tmp_path, "one", {**SKIP, **clash, "c.yaml": stack("c")})
+        assert repository.images().keys() == {"a_app", "c_app"}
+
+    play(story)
