@@ -16,6 +16,7 @@ import msgspec
 from stackd.agent.executor.base import TaskContext, with_container
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.records import Pairs
+from stackd.engine.state.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import NodeDescription
 from stackd.spec import dotenv
 from stackd.spec.decoding import lines_of
@@ -172,18 +173,9 @@ def _text(data: bytes) -> str:
 
 
 def _values(context: TaskContext, node: NodeDescription, port: int = 0) -> Mapping[str, Value]:
-    """Return the values that templates can use. For a global task, `.Task.Slot` is the node ID."""
-    task = context.assignment
-    ports = {"Port": str(port or context.spec.ports[0].target)} if context.spec.ports else {}
-    return {
-        "Service": {"ID": task.service_id, "Name": task.service, "Labels": dict(task.service_labels)},
-        "Node": {
-            "ID": task.node_id,
-            "Hostname": node.hostname,
-            "Platform": {"OS": node.os, "Architecture": node.arch},
-        },
-        "Task": {"ID": task.id, "Name": task.name, "Slot": str(task.slot or task.node_id), **ports},
-    }
+    task, ports = context.assignment, context.spec.ports
+    identity = TaskIdentity(task.id, task.slot, task.node_id, task.service_id, task.service, task.service_labels)
+    return template_values(identity, node, (port or ports[0].target) if ports else 0)
 
 
 def _expand(text: str, values: Mapping[str, Value], where: str) -> str:

@@ -14,18 +14,21 @@ import msgspec
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Task
 from stackd.engine.state.network_keys import active_key, pending_key
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import Stranded, TaskState
+from stackd.engine.state.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
 from stackd.net.overlay.wireguard import tunnel_address
+from stackd.spec.template import TemplateError, parse, render
 
 ServiceKey = tuple[NetworkId, ServiceId]
 """Key of a service on a network."""
@@ -301,10 +304,21 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
 
 
 def _hostname(view: View, task: Task) -> str:
-    """Return the host name set in the task's spec, or "" for a template, which only the node can expand."""
-    row = view.specs.get(task.spec)
-    name = row.spec.container.hostname if row is not None else ""
-    return "" if "{{" in name else name
+    """Return the host name set in the task's spec, with its template expanded. An invalid template fails the task on its node.
+    """
+    row, service, node = view.specs.get(task.spec), view.services.get(task.service_id), view.node_statuses.get(task.node_id)
+    if row is None:
+        return ""
+    if "{{" not in (name := row.spec.container.hostname):
+        return name
+    if service is None or node is None:
+        return ""
+    labels, ports = (earlier_version(service, task) or service).settings.labels, row.spec.ports
+    identity = TaskIdentity(task.id, task.slot, task.node_id, service.id, service.name, labels)
+    try:
+        return render(parse(name), template_values(identity, node.description, ports[0].target if ports else 0))
+    except TemplateError:
+        return ""
 
 
 def _container_member(container: AttachedContainer, attachment: Attachment) -> NetworkMember:

@@ -130,3 +130,10 @@ def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
 def test_encrypted_network_does_not_route_between_nodes_without_wireguard_keys() -> None:
     assert EndpointHarness(options=(("encrypted", ""),)).after() == []
     assert EndpointHarness(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]
+
+
+def test_templated_host_name_of_a_remote_task_is_expanded():
+    container = msgspec.structs.replace(SPEC.container, hostname="peer{{.Task.Slot}}-{{.Node.Hostname}}")
+    spec = msgspec.structs.replace(SPEC, container=container)
+    harness = EndpointHarness(a_spec_row(spec), msgspec.structs.replace(a_member("t2", THERE), spec=spec_digest(spec), slot=2))
+    assert [one.hostname for one in harness.known[FRONT].services[-1].members if one.node_id == THERE] == ["peer2-n2"]
