@@ -8,14 +8,19 @@ import hashlib
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.content.archive import pack
+from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.discovery import StackFile
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.worktree import worktree
+from stackd.spec import dotenv
 from stackd.spec.files import Packed, PackedFile
+from stackd.spec.load_context import FileText
+from stackd.spec.problems import Problems
 
 
 def repository_root(folder: Path) -> Path | None:
@@ -43,6 +48,21 @@ def ignored_files(folder: Path, tree: GitTree, paths: Iterable[str]) -> list[str
         except StackdError as error:
             found += [path] if error.code == "spec.file.missing" else []
     return found
+
+
+def dotenv_variables(checkout: Path, folder: str) -> Mapping[str, str]:
+    """Return the variables of the `.env` file in a directory of the checkout, as far as it can be read."""
+    try:
+        text = DirectoryFiles(checkout, folder, confined=False).read(dotenv.VARIABLES_FILE)
+    except StackdError:
+        return {}
+    return dotenv.parse(FileText(text, dotenv.VARIABLES_FILE), {}, Problems(), as_compose=True)
+
+
+def ignored_variables(checkout: Path, tree: GitTree, files: Iterable[StackFile]) -> dict[str, Mapping[str, str]]:
+    """Return the variables of the `.env` files that git ignores beside the stack `files`, by directory."""
+    ignored = ignored_files(checkout, tree, {os.path.join(file.folder, dotenv.VARIABLES_FILE) for file in files})
+    return {folder: dotenv_variables(checkout, folder) for folder in map(os.path.dirname, ignored)}
 
 
 def _committable_paths(top: Path) -> list[str] | None:

@@ -79,6 +79,20 @@ def is_compose_file(text: bytes) -> bool:
     return isinstance(root, nodes.Mapping) and "services" in root.entries and _has_service(root.entries["services"].value)
 
 
+def belongs_to_another_tool(text: bytes) -> bool:
+    """Return True for YAML that a source takes for a broken stack because of its name or its `include`, but that has nothing of
+    one, such as a playbook or Jekyll's settings.
+    """
+    root = _root(text)
+    if not isinstance(root, nodes.Mapping) or "include" not in root.entries:
+        return root is not None and _is_other_yaml(text)
+    return not _names_yaml(root.entries["include"].value) and not any(_has_service(one.value) for one in root.entries.values())
+
+
+def _names_yaml(node: nodes.Node) -> bool:
+    return re.search(r"\.ya?ml\b|\$|://", str(nodes.plain(node))) is not None
+
+
 def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -> str:
     """Return the reason to treat a file that failed to load as not being a stack file, or "" if it may be one."""
     if _EXAMPLE_FOLDERS & set(file.path.split("/")[:-1]):

@@ -13,13 +13,13 @@ from typing import Any
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import StackFile, is_conventional, project_name
 from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, is_variant
-from stackd.gitops.not_stacks import declared_name, is_compose_file
+from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file
 from stackd.gitops.patterns import pattern_for
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose_dialect import PROJECT_NAME
-from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
@@ -36,11 +36,12 @@ def propose_settings(
     existing git source. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
     """
     paths = sorted(tree.paths())
+    foreign = [path for path in paths if _is_foreign(tree, path)]
     settings = SourceSettings(
-        top=DeployRules(env_file_format=COMPOSE_FORMAT),
+        top=DeployRules(env_file_format=COMPOSE_FORMAT, dialect=COMPOSE_DIALECT),
         skips_errors=True,
         merges_overrides=any(posixpath.splitext(path)[0].endswith("compose.override") for path in paths),
-        exclude=tuple(map(pattern_for, _outranked(paths))),
+        exclude=tuple(map(pattern_for, (*foreign, *_outranked(set(paths) - set(foreign))))),
     )
     first = StackReader({}, settings=settings)
     found = first.read(tree, root_name)
@@ -72,6 +73,7 @@ def propose_settings(
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
+        "dialect": settings.top.dialect,
         "env_file": settings.top.env_file_format,
         "overrides": "merge" if settings.merges_overrides else "",
         "on_error": "skip-stack" if settings.skips_errors else "",
@@ -80,6 +82,11 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
         "names": dict(settings.names),
     }
     return {key: value for key, value in document.items() if value}
+
+
+def _is_foreign(tree: SourceTree, path: str) -> bool:
+    """Return True for another tool's file that a source would try to load. A file named after Compose is never one."""
+    return _counts_everywhere(path) and "compose" not in posixpath.basename(path) and belongs_to_another_tool(_text(tree, path))
 
 
 def _outranked(paths: Iterable[str]) -> list[str]:

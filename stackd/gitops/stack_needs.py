@@ -7,6 +7,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from ipaddress import ip_address, ip_network
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
@@ -17,6 +18,7 @@ from stackd.gitops.shared_objects import conflicts_between, share_networks
 from stackd.gitops.snapshot import SourceTree, TreeFiles
 from stackd.spec.compose_dialect import PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
+from stackd.spec.encrypted_variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack, load_document
 from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.built_images import NEEDS_BUILD
@@ -24,7 +26,7 @@ from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ExternalKind, StackSpec
 
-_UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home")
+_UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home", UNAVAILABLE)
 _SECRET_KEY = re.compile(r"secrets\.|\S+\.env_file\b")
 
 
@@ -54,6 +56,8 @@ class StackNeeds:
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
     images: tuple[str, ...] = ()
+    differences: tuple[str, ...] = ()
+    """The ways in which the deployment would differ from the checkout (`checkout_differences`)."""
 
     @property
     def file(self) -> str:
@@ -65,6 +69,30 @@ class StackNeeds:
 
     def externals(self, kind: ExternalKind) -> tuple[str, ...]:
         return tuple(one.name for one in self.spec.externals if one.kind is kind)
+
+    def file_middlewares(self) -> list[str]:
+        """Return the middlewares that the stack's labels take from Traefik's configuration files."""
+        labels = (pair for one in self.spec.services for pair in (*one.settings.labels, *one.task.container.labels))
+        lists = (value for key, value in labels if key.startswith("traefik.http.") and key.endswith(".middlewares"))
+        return sorted({name for value in lists for name in map(str.strip, value.split(",")) if name.endswith("@file")})
+
+
+def subnets_for(stacks: Iterable[StackNeeds], network: str) -> Iterator[str]:
+    """Yield the smallest subnet of each IP version, from /24 or /64, that has all the fixed addresses on a network."""
+    attachments = (
+        one
+        for stack in stacks
+        if not stack.errors
+        for service in stack.spec.services
+        for one in effective_task(service).networks
+    )
+    fixed = [ip_address(address) for one in attachments if one.network == network for address in one.addresses]
+    for version, length in ((4, 24), (6, 64)):
+        if addresses := [one for one in fixed if one.version == version]:
+            subnet = ip_network(f"{addresses[0]}/{length}", strict=False)
+            while not all(one in subnet for one in addresses):
+                subnet = subnet.supernet()
+            yield str(subnet)
 
 
 def needs_of_stacks(
@@ -122,7 +150,9 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
-    stack = LoadedStack(spec, loaded.sources, (), file.path, (), env_file_format=loaded.around.env_file_format)
+    stack = LoadedStack(
+        spec, loaded.sources, (), file.path, (), env_file_format=loaded.around.env_file_format, dialect=loaded.around.dialect
+    )
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     return StackNeeds(
         stack=stack,

@@ -17,9 +17,10 @@ from collections.abc import Mapping
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
 from stackd.spec.encrypted import is_encrypted
+from stackd.spec.encrypted_variables import EncryptedVariables
 from stackd.spec.environment import warn_of_lookalike
 from stackd.spec.interpolate import Interpolation
-from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, layered
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
@@ -53,12 +54,14 @@ def with_variable_files(
     outer = layered({ENVIRONMENT_VARIABLE: name}, around.environment) if name else around.environment
     paths = [VARIABLES_FILE] if around.variable_files is None else []
     paths += [f"{VARIABLES_FILE}.{name}"] if name else []
-    own = [text for text in _texts(around, paths, problems) if not (skip_encrypted and is_encrypted(text.text))]
+    texts = _texts(around, paths, problems)
+    own = [text for text in texts if not (skip_encrypted and is_encrypted(text.text))]
     for text in (*own, *(around.variable_files or ())):
         found |= parse(
             text, layered(outer, found), problems, as_compose=COMPOSE_FORMAT in (around.env_file_format, around.dialect)
         )
-    return layered(outer, found), frozenset(paths)
+    skipped = EncryptedVariables((one for one in texts if one not in own), problems, is_error=around.dialect == COMPOSE_DIALECT)
+    return layered(outer, found, skipped), frozenset(paths)
 
 
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, as_compose: bool = False) -> dict[str, str]:

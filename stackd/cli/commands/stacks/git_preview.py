@@ -6,9 +6,10 @@ From git, relative bind mounts become archives and volumes, and neither ignored 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -17,9 +18,15 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
+from stackd.spec.encrypted_variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack
+from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, StackSpec
+
+if TYPE_CHECKING:
+    from stackd.gitops import discovery
+    from stackd.gitops.git_tree import GitTree
 
 
 def has_bind_mounts(files: Sequence[StackFile]) -> bool:
@@ -52,11 +59,12 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
 
 
 def git_source_problems(
-    root: Path, known: Sequence[Problem], environment: NamedEnvironment, *, strict: bool
+    root: Path, known: Sequence[Problem], environment: NamedEnvironment, *, strict: bool, exported: Container[str] = ()
 ) -> Iterator[Problem]:
     """Yield the problems that the checkout `root` would have if it were deployed from git, except those already `known`. They
     are errors if `strict`, and otherwise warnings, because the files may be deployed in another way. Without `strict`, a
-    directory outside a git repository is not checked.
+    directory outside a git repository is not checked. The managers are assumed to have the `exported` variables that a `.env`
+    file can't supply.
     """
     from stackd.cli.checkout import checkout_tree, ignored_files, repository_root  # lazy import: takes 0.1 s
     from stackd.gitops.reader import StackReader
@@ -73,6 +81,7 @@ def git_source_problems(
     errors = (
         *(one for one in found.problems if not one.code.startswith("environment.")),  # they depend on enclosing settings
         *(one.problem for one in found.broken),
+        *_lost_variables(root, tree, found.files),
         *(problem for _, problem in conflicts_between(found.stacks)),
     )
     warnings = (
@@ -83,7 +92,30 @@ def git_source_problems(
     seen = {(one.code, one.position) for one in known}
     for problem in (relative_to_root(root, one) for one in (*errors, *warnings)):
         if (problem.code, problem.position) not in seen:
-            yield replace(problem, message=f"from git: {problem.message}", severity=problem.severity if strict else "warning")
+            is_strict = strict and not (problem.code == UNAVAILABLE and problem.subject in exported)
+            yield replace(
+                problem, message=f"from git: {problem.message}", severity=problem.severity if is_strict else "warning"
+            )
+
+
+def _lost_variables(root: Path, tree: GitTree, files: Sequence[discovery.StackFile]) -> Iterator[Problem]:
+    """Yield a problem for each variable that a stack takes from a `.env` file that git ignores."""
+    from stackd.cli.checkout import ignored_variables
+    from stackd.gitops.settings import load_settings
+    from stackd.gitops.stack_needs import needs_of_stacks
+
+    ignored = ignored_variables(root, tree, files)
+    files = [file for file in files if file.folder in ignored]
+    for file, needs in zip(files, needs_of_stacks(files, tree, load_settings(tree.files(""))[0], ignored), strict=True):
+        for name in sorted(ignored[file.folder].keys() & needs.variables):
+            yield Problem(
+                UNAVAILABLE,
+                f"${{{name}}} would be empty or its default, because git ignores the .env that sets it",
+                Position(file.path),
+                f"commit the value, or set it here and on each manager: `stackd cluster update --allow-add env:{name}`",
+                severity="error" if needs.stack.dialect == COMPOSE_DIALECT else "warning",
+                subject=name,
+            )
 
 
 _GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only")

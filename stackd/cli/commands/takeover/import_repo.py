@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import posixpath
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stackd.base.errors import NotFound, SpecErrors, StackdError
+from stackd.base.errors import NotFound, SpecErrors
 from stackd.cli.commands.takeover.write_files import write_new_file
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
@@ -38,7 +37,8 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     external networks, variables, secrets and files that git ignores), and prints the commands that provide it. No daemon is
     needed.
     """
-    from stackd.cli.checkout import checkout_tree, ignored_files  # lazy imports: they take 0.1 s
+    from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables  # lazy imports: they take 0.1 s
+    from stackd.gitops.checkout_differences import with_differences
     from stackd.gitops.directory import DirectoryFiles
     from stackd.gitops.proposed_settings import propose_settings, settings_document
     from stackd.gitops.reader import StackReader
@@ -46,7 +46,7 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     from stackd.gitops.stack_needs import needs_of_stacks
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
-    variables_in = cache(partial(_variables_in, folder))
+    variables_in = cache(partial(dotenv_variables, folder))
     exists = path.exists() or path.is_symlink()
     settings, problems = load_settings(DirectoryFiles(folder)) if exists else (propose_settings(tree, name, variables_in), ())
     if problems:
@@ -58,8 +58,8 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
             f"no Compose file in {folder}",
             hint="pass the root of a git checkout; files that git ignores are not searched",
         )
-    ignored = ignored_files(folder, tree, {posixpath.join(file.folder, ".env") for file in found.files})
-    stacks = needs_of_stacks(found.files, tree, settings, {one: variables_in(one) for one in map(posixpath.dirname, ignored)})
+    stacks = needs_of_stacks(found.files, tree, settings, ignored_variables(folder, tree, found.files))
+    stacks = with_differences(folder, tree, found.files, stacks)
     proposal = settings_document(propose_settings(tree, name, variables_in) if exists else settings)
     if not exists and not dry_run:
         write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
@@ -87,20 +87,6 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         click.echo("\n".join((f"\n# {title}", *commands)))
 
 
-def _variables_in(checkout: Path, folder: str) -> Mapping[str, str]:
-    """Return the variables of the `.env` file in a directory of the checkout, as far as it can be read."""
-    from stackd.gitops.directory import DirectoryFiles
-    from stackd.spec import dotenv
-    from stackd.spec.load_context import FileText
-    from stackd.spec.problems import Problems
-
-    try:
-        text = DirectoryFiles(checkout, folder, confined=False).read(dotenv.VARIABLES_FILE)
-    except StackdError:
-        return {}
-    return dotenv.parse(FileText(text, dotenv.VARIABLES_FILE), {}, Problems(), as_compose=True)
-
-
 def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
     return {
         "host_access": one.host_access,
@@ -110,6 +96,7 @@ def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
         "variables": one.variables,
         "files_not_in_git": one.files,
         "images_to_build": one.images,
+        "middlewares": one.file_middlewares(),
     }
 
 
@@ -120,6 +107,7 @@ def _record(one: StackNeeds) -> dict[str, object]:
         "file": one.file,
         **_needs(one),
         "volumes": volumes,
+        "differences": one.differences,
         "errors": list(map(problem_record, one.errors)),
     }
 
@@ -130,6 +118,7 @@ def _stack_lines(stacks: Iterable[StackNeeds], skipped: Mapping[str, str]) -> It
         lines += [
             f"  error: {error.position}: {error.message}" + (f" ({error.hint})" if error.hint else "") for error in one.errors
         ]
+        lines += [f"  differs from the checkout: {difference}" for difference in one.differences]
         yield f"{one.spec.name} ({one.file}){'' if lines else ': ready'}"
         yield from lines
         yield from (f"  {volume.path} is writable, so it becomes the volume {volume.name}" for volume in one.volumes)
@@ -153,13 +142,12 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             [allow_command((entry,)) for entry in entries]
         ),
         "Create the external networks, configs and secrets that no stack defines.": [
-            f"stackd {kind} create {shlex.quote(name)}{'' if kind is ExternalKind.NETWORK else ' FILE'}"
-            for kind in ExternalKind
-            for name in _undefined_externals(stacks, kind)
+            _create_command(stacks, kind, name) for kind in ExternalKind for name in _undefined_externals(stacks, kind)
         ],
-        "Commit these variables in a .env beside the stack file, or set them in each manager's environment and allow them.": (
-            [allow_command(f"env:{name}" for name in variables)] if variables else []
+        "Load Traefik's dynamic configuration. Routes answer 503 while their middlewares are unknown.": (
+            ["stackd cluster update --middlewares FILE"] if any(one.file_middlewares() for one in stacks) else []
         ),
+        _SET_VARIABLES: ([allow_command(f"env:{name}" for name in variables)] if variables else []),
         "Add the files that git doesn't have. Those with secrets are encrypted in place first, so keep a copy for Compose.": [
             *(["stackd secret keygen"] if secret_files else []),
             *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
@@ -184,9 +172,22 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
     return ((title, commands) for title, commands in steps.items() if commands)
 
 
+_SET_VARIABLES = """\
+Set these variables in each manager's environment, and in this shell for the check below. Then allow them.
+# Those that aren't secret can be committed in a plain .env beside the stack file. An encrypted .env supplies no ${VARIABLE}."""
+
 _COPY_DATA = """\
 To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.
 # A volume with data is not filled from git. Without Docker, copy to DATA_DIR/process/volumes/VOLUME/_data instead."""
+
+
+def _create_command(stacks: Sequence[StackNeeds], kind: ExternalKind, name: str) -> str:
+    from stackd.gitops.stack_needs import subnets_for
+
+    if kind is not ExternalKind.NETWORK:
+        return f"stackd {kind} create {shlex.quote(name)} FILE"
+    options = (f" --subnet {one}{' --ipv6' if ':' in one else ''}" for one in subnets_for(stacks, name))
+    return f"stackd network create {shlex.quote(name)}{''.join(options)}"
 
 
 def _copy_command(folder: Path, volume: SeededVolume) -> str:

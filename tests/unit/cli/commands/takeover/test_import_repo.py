@@ -50,6 +50,7 @@ def test_import_repo_writes_only_stackd_yaml_and_lists_the_remaining_steps_with_
         "variables": ["TAG"],
         "files_not_in_git": ["vault/.env"],
         "volumes": [{"name": "vault_data", "path": "vault/data"}],
+        "differences": ["app would get other values for TAG, image"],
     }
     commands = report["commands"]
     assert {"stackd cluster update --allow-add /opt/keys", "stackd secret create token FILE"} <= set(commands)
@@ -133,3 +134,55 @@ def test_validate_without_the_git_option_searches_a_directory_like_earlier_relea
     write(tmp_path / "plain", files)
     done = stackd("validate", "-f", str(tmp_path / "plain"), "-o", "json")
     assert (done.code, json.loads(done.out)["files"]) == (0, 2)
+
+
+def test_files_of_other_tools_are_excluded_and_do_not_outrank_a_compose_file(stackd, tmp_path):
+    files = {"shop/compose.yaml": STACK, "shop/stack.yml": "- hosts: all", "_config.yml": "include: [menu.md]", "menu.md": "*"}
+    checkout, report = imported(stackd, tmp_path, files)
+    assert ([one["file"] for one in report["stacks"]], report["settings"]["dialect"]) == (["shop/compose.yaml"], "compose")
+    assert stackd("validate", "--git", "-f", str(checkout.path)).code == 0
+
+
+def app(settings):
+    return f"services: {{app: {{image: app, {settings}}}}}\n"
+
+
+DEFAULTED = "environment: ['PASSWORD=${PASS:-changeme}']"
+
+
+@pytest.mark.parametrize(
+    ("settings", "files", "difference"),
+    [
+        (DEFAULTED, {"a/.env": "PASS=hunter2"}, "app would get other values for PASSWORD"),
+        ("", {"a/compose.override.yaml": app("user: me")}, "app would get other values for user"),
+        ("volumes: ['./conf:/conf']", {"a/conf/a.ini": "x"}, "later commits to a/conf would not reach"),
+        ("volumes: ['./conf:/conf:ro']", {"a/conf/a.ini": "x", "a/conf/.env": "x"}, "such as a/conf/.env"),
+        ("volumes: ['../media:/m']", {"b/compose.yaml": app("volumes: ['../media/tv:/m']")}, "no longer be shared with b"),
+        ("volumes: ['./conf:/conf:ro', './data:/data']", {"a/conf/a.ini": "x", "a/data/.gitkeep": ""}, None),
+    ],
+)
+def test_import_names_each_difference_from_the_checkout_without_values(stackd, tmp_path, settings, files, difference):
+    _, report = imported(stackd, tmp_path, {".gitignore": ".env\n*.override.*\n", "a/compose.yaml": app(settings), **files})
+    assert [difference in one for one in report["stacks"][0]["differences"]] == ([True] if difference else [])
+    assert "hunter2" not in str(report)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {".gitignore": ".env", "a/.env": "PASS=hunter2", "a/compose.yaml": app(DEFAULTED)},
+        {"a/.env": "PASS=ENC[AES256_GCM,data:x]\nsops_version=3\n", "a/compose.yaml": app(f"env_file: .env, {DEFAULTED}")},
+    ],
+    ids=["ignored", "encrypted"],
+)
+def test_password_that_would_become_its_default_fails_validation(stackd, tmp_path, files):
+    checkout, report = imported(stackd, tmp_path, files)
+    done = stackd("validate", "--git", "-f", str(checkout.path))
+    assert (report["stacks"][0]["variables"], done.code, "error[spec.variable.unavailable]" in done.out) == (["PASS"], 1, True)
+
+
+def test_commands_cover_fixed_addresses_and_middlewares_from_files(stackd, tmp_path):
+    text = app("networks: {lan: {ipv4_address: 172.30.5.9}}, labels: {traefik.http.routers.a.middlewares: auth@file}")
+    _, report = imported(stackd, tmp_path, {"a/compose.yaml": text + "networks: {lan: {external: true}}"})
+    wanted = {"stackd network create lan --subnet 172.30.5.0/24", "stackd cluster update --middlewares FILE"}
+    assert wanted <= set(report["commands"])
