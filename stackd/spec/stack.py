@@ -550,6 +550,8 @@ class ServiceSettings(Record):
     """Set in a Compose stack without `deploy` settings, which was written for one host."""
     restores_missing: Annotated[bool, since(7)] = False
     """A volume that has no data in the cluster is restored from its backup before any task uses it."""
+    project_node: Annotated[str, since(7)] = ""
+    """The ID of the node on which `stackd apply` ran, if the service mounts folders of that host."""
 
 
 class KeyEffect(enum.StrEnum):

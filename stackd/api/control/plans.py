@@ -112,7 +112,7 @@ class LostVolumeView(View, frozen=True, kw_only=True):
 
 class NodeLossView(View, frozen=True, kw_only=True):
     """The predicted result of losing `node`. `quorum` and `ingress` describe the effect on the managers' Raft quorum and on
-    HTTP ingress, and are "" if there is none.
+    HTTP ingress, and are "" if there is none. `left_behind` describes the data that moving tasks would not take along.
     """
 
     node: str
@@ -120,6 +120,7 @@ class NodeLossView(View, frozen=True, kw_only=True):
     volumes: tuple[LostVolumeView, ...] = ()
     quorum: str = ""
     ingress: str = ""
+    left_behind: tuple[str, ...] = ()
 
 
 PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)

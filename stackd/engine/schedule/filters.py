@@ -112,8 +112,10 @@ def _has_feature(feature: str) -> Callable[[TaskRequirements, NodeInfo], bool]:
     return lambda requirements, info: feature in info.status.description.features
 
 
+READY = Filter("schedule.not_ready", "{} not available for new tasks", _is_ready)
+
 FILTERS = (
-    Filter("schedule.not_ready", "{} not available for new tasks", _is_ready),
+    READY,
     Filter(
         "schedule.resources",
         "insufficient resources on {}",

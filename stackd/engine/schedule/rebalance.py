@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import SECOND, Duration, after
 from stackd.engine.schedule.filters import applicable_filters, first_failed_filter
+from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.slots.rollout import active_rollout
@@ -58,19 +59,21 @@ def _candidates(draft: Draft, dirty: Dirty) -> Iterator[Service]:
     cluster capacity has changed.
     """
     services = list(draft.services.values()) if dirty.capacity_changed else map(draft.services.get, list(dirty.services))
-    yield from (service for service in services if service is not None and _can_rebalance(draft, service))
+    ties = HostGroups(draft)
+    yield from (one for one in services if one is not None and _can_rebalance(draft, one) and not ties.group_of(one))
 
 
 def _can_rebalance(draft: Draft, service: Service) -> bool:
     """Return True if a replicated service's tasks may be moved to other nodes to even out the load.
 
-    They may not if it has persistent volumes or spread preferences, must never run two copies of a task, is being updated or
-    removed, or was halted by an internal error.
+    They may not if it has persistent volumes, Compose's life cycle (which keeps anonymous ones) or spread preferences, must
+    never run two copies of a task, is being updated or removed, or was halted by an internal error.
     """
     row = draft.specs.get(service.spec)
     return (
         row is not None
         and not row.spec.fence
+        and not row.spec.lifecycle
         and not row.spec.network_of
         and not persistent_volumes(row.spec)
         and not row.spec.placement.spread

@@ -7,12 +7,15 @@ freed, never on a timer.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
+from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
+from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.schedule.restore_gate import hold_for_restores
@@ -61,11 +64,11 @@ def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     if len(draft.changed(Volume)) > changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
         groups = _groups(draft, dirty)
-    nodes = NodeSet(draft)
+    nodes, ties = NodeSet(draft), HostGroups(draft)
     unplaced = {service_id: draft.number_unplaced(service_id) for service_id, _ in groups}
     copies = _changed_copies(draft)
     for (service_id, digest), tasks in groups.items():
-        guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, nodes))
+        guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, nodes, ties))
     _retry_volume_users(draft, {copy.name for copy in _changed_copies(draft) - copies})
     for service_id, number in unplaced.items():
         if number >= UNPLACED_MAX > draft.number_unplaced(service_id):
@@ -100,7 +103,9 @@ def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], li
     return groups
 
 
-def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task], nodes: NodeSet) -> None:
+def _assign_group(
+    draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task], nodes: NodeSet, ties: HostGroups
+) -> None:
     service = draft.services.get(service_id)
     if service is None or service.frozen:
         return
@@ -127,6 +132,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
                 if task.order is None and task.id not in discounts and (old := draft.tasks.get(task.replaces)) and is_live(old)
             },
         )
+        group = replace(group, tasks=pinned_to_home_nodes(draft, ties, nodes, group))
         placements = place(group, nodes, discounts)
         placements.unplaced |= blocked | shared.blocked
         if placements.unplaced:

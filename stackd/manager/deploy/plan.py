@@ -37,6 +37,7 @@ from stackd.manager.deploy.plan_changes import (
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
+from stackd.manager.views.host_groups import placement_warnings
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
 from stackd.manager.views.runs import planned_times
@@ -122,6 +123,7 @@ def make_plan(
             *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
             *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *_new_seeded_volumes(before, after, stacks),
+            *placement_warnings(before, after, {one.stack for one in changed.values()}),
             *losses,
         ),
         replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),

@@ -22,6 +22,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.host_groups import data_left_behind
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateConfig, UpdateOrder, WhenLost
 
@@ -73,17 +74,20 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
     volumes.
     """
     view, name = state.view, node_name(state.view, node)
+    after = _without_node(state, node, abandoned, drain=drain)
+    left_behind = data_left_behind(view, after, view.tasks_of_node(node))
     if drain:
-        return NodeLossView(node=name, services=_shortfalls(state, node, abandoned, drain=True))
+        return NodeLossView(node=name, services=_shortfalls_in(view, after, node, drain=True), left_behind=left_behind)
     quorum = _quorum_loss(view, node)
     return NodeLossView(
         node=name,
-        services=tuple(_without_rescheduling(view, node)) if quorum else _shortfalls(state, node, abandoned),
+        services=tuple(_without_rescheduling(view, node)) if quorum else _shortfalls_in(view, after, node),
         volumes=tuple(
             LostVolumeView(name=copy.name, backed_up_at=rfc3339(copy.backup.at) if copy.backup else None)
             for copy in sorted(view.volumes_on(node), key=lambda copy: copy.name)
             if copy.since and not copy.removing
         ),
+        left_behind=left_behind,
         quorum=quorum,
         ingress=_ingress_loss(view, node),
     )
@@ -105,16 +109,21 @@ def _shortfall(before: View, service: Service, running: int, reason: str) -> Sho
     return ShortfallView(service=service.name, running=running, wanted=wanted, reason=reason)
 
 
-def _shortfalls(state: Store, node: NodeId, abandoned: Abandoned, *, drain: bool = False) -> tuple[ShortfallView, ...]:
-    if not (services := _services_on(state.view, node)):
-        return ()
-    after = forecast_node_loss(state.fork(), node, abandoned, drain=drain).view
+def _without_node(state: Store, node: NodeId, abandoned: Abandoned, *, drain: bool = False) -> View:
+    return forecast_node_loss(state.fork(), node, abandoned, drain=drain).view if _services_on(state.view, node) else state.view
+
+
+def _shortfalls(state: Store, node: NodeId, abandoned: Abandoned) -> tuple[ShortfallView, ...]:
+    return _shortfalls_in(state.view, _without_node(state, node, abandoned), node)
+
+
+def _shortfalls_in(before: View, after: View, node: NodeId, *, drain: bool = False) -> tuple[ShortfallView, ...]:
     found = []
-    for service in services:
+    for service in _services_on(before, node):
         reason = service_health(after, after.services.get(service.id) or service).message or "no other node can run it"
         if service.settings.when_lost is WhenLost.RESTORE and not drain:
             reason += "; `when_lost: restore` then starts it elsewhere if its volumes have a backup"
-        found.append(_shortfall(state.view, service, working_tasks(after, service.id), reason))
+        found.append(_shortfall(before, service, working_tasks(after, service.id), reason))
     return tuple(filter(None, found))
 
 

@@ -23,6 +23,7 @@ from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
+from stackd.manager.views.host_groups import split_group_problems
 from stackd.manager.views.image_lookups import lookup_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
@@ -54,6 +55,7 @@ FINDERS = (
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),
+    Finder("placement", lambda view, _now: split_group_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),

@@ -7,7 +7,7 @@ a stack from another git repository.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from stackd.api.views import WarningView
 from stackd.base.ids import NodeId
@@ -66,11 +66,7 @@ def _unreachable_services(view: View, stack: str) -> tuple[WarningView, ...]:
         if len(set(nodes_by_service.values())) > 1 and not _is_spanned(
             view, network, frozenset().union(*nodes_by_service.values())
         ):
-            listing = _join_first(
-                MAX_SERVICES_SHOWN,
-                (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(nodes_by_service.items())),
-                "; ",
-            )
+            listing = describe_placement(view, nodes_by_service)
             message = (
                 f"services of {stack} are on different nodes and can't reach each other on their shared network: {listing}"
             )
@@ -99,6 +95,12 @@ def _by_network(view: View, stack: str) -> dict[str, list[Service]]:
             if network is not None and network.spec.driver == OVERLAY:
                 found[network.name].append(service)
     return found
+
+
+def describe_placement(view: View, nodes_by_service: Mapping[str, frozenset[str]]) -> str:
+    """List the first few services with their nodes."""
+    places = (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(nodes_by_service.items()))
+    return _join_first(MAX_SERVICES_SHOWN, places, "; ")
 
 
 def _nodes(view: View, nodes: Iterable[str]) -> str:

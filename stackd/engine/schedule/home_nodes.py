@@ -1,0 +1,163 @@
+"""Chooses the node of a task that belongs with its slot's data or with its group (design/050).
+
+These are preferences. A task that no such node can take is placed like any other, and a split group is reported.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import cached_property
+
+import msgspec
+
+from stackd.base.ids import NodeId
+from stackd.engine.schedule.filters import READY, applicable_filters, first_failed_filter
+from stackd.engine.schedule.host_groups import HostGroups, Member
+from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
+from stackd.engine.schedule.node_set import NodeSet
+from stackd.engine.schedule.placement import TaskGroup
+from stackd.engine.schedule.spread import FAILURE_THRESHOLD
+from stackd.engine.slots.volumes import nodes_with_stale_copies
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.mounted_data import host_folders
+from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import unclaimed_copies
+
+
+def pinned_to_home_nodes(view: View, groups: HostGroups, nodes: NodeSet, pending: TaskGroup) -> list[Task]:
+    """Return the pending tasks, each bound to the best node that it belongs on and that can take it, if there is one."""
+    if len(view.nodes) < 2 or all(task.node_id for task in pending.tasks):
+        return list(pending.tasks)
+    if not pending.spec.lifecycle and not groups.group_of(pending.service):
+        return list(pending.tasks)
+    chooser = _HomeChooser(view, groups, nodes, pending)
+    return [task if task.node_id else msgspec.structs.replace(task, node_id=chooser.choose(task)) for task in pending.tasks]
+
+
+class _HomeChooser:
+    """Chooses nodes for the tasks of one service, and keeps its own account of what they take there."""
+
+    def __init__(self, view: View, groups: HostGroups, nodes: NodeSet, pending: TaskGroup) -> None:
+        self._view, self._nodes, self._service, self._spec = view, nodes, pending.service, pending.spec
+        self._needs = TaskRequirements.of(pending.spec, pending.network_drivers, pending.avoids, pending.service)
+        self._filters = [one for one in applicable_filters(self._needs) if one is not READY]
+        self._charged: dict[NodeId, NodeInfo] = {}
+        self._tied = groups.group_of(pending.service, whole_stack=False)
+        self._whole = groups.group_of(pending.service)
+
+    def choose(self, task: Task) -> NodeId:
+        """Return the node for `task`, or "" to leave the choice to the spread strategy."""
+        earlier = [one for one in self._view.tasks_in_slots(task.service_id, {slot_key(task)}) if one.node_id]
+        earlier.sort(key=lambda one: (one.version, one.id), reverse=True)
+        leaving = () if task.is_canary else earlier
+        if (last := self._last_node(earlier)) and self._take(last, leaving):
+            return last
+        usable = [one for one in self._group_nodes if not self._keeps_rejecting(one, earlier)]
+        if earlier and self._service.settings.replicas > 1:  # replicas that are spread with their peers stay so
+            usable.sort(key=lambda one: one != earlier[0].node_id)
+        return next((one for one in usable if self._take(one, leaving)), NodeId(""))
+
+    def _last_node(self, earlier: Sequence[Task]) -> NodeId | None:
+        """Return the node on which a slot may have data that the cluster doesn't track. `earlier` are its tasks, newest first.
+        """
+        if not self._spec.lifecycle and all(mount.read_only for mount in host_folders(self._spec)):
+            return None
+        for task in earlier:
+            status = self._view.status_of(task.id)
+            if status.running_at or status.exit_code is not None or status.state is TaskState.STARTING:
+                return task.node_id
+        # The rejected tasks of a bad update may have pushed the last one that ran out of the history.
+        return earlier[0].node_id if earlier and self._service.previous is not None else None
+
+    def _keeps_rejecting(self, node_id: NodeId, earlier: Sequence[Task]) -> bool:
+        """Return True if the node can't start the task at all, perhaps for lack of an image that another node has."""
+        info = self._nodes.get(node_id)
+        is_rejected = bool(earlier) and self._view.status_of(earlier[0].id).state is TaskState.REJECTED
+        return is_rejected and info is not None and info.recent_failures >= FAILURE_THRESHOLD
+
+    def _take(self, node_id: NodeId, earlier: Sequence[Task]) -> bool:
+        """Reserve room for a task on a node, if the node can run it once the `earlier` tasks of its slot have stopped."""
+        info = self._charged.get(node_id) or self._nodes.get(node_id)
+        if info is None or not _is_available(info):
+            return False
+        info = _copy(info)
+        for task in earlier:
+            if task.node_id == node_id and (held := self._view.ledger.charge(task.id)) is not None:
+                info = info.freed(ReusableResources(node_id, held.reserved, held.ports, held.live))
+        if first_failed_filter(self._filters, self._needs, info) is not None:
+            return False
+        info.charge(self._needs)
+        self._charged[node_id] = info
+        return True
+
+    @cached_property
+    def _group_nodes(self) -> list[NodeId]:
+        return list(dict.fromkeys(self._nodes_of_group()))
+
+    def _nodes_of_group(self) -> Iterator[NodeId]:
+        """Yield the nodes for the service, best first. The services that it needs count before the rest of its stack."""
+        tied = self._tied or [Member(self._service, self._spec)]
+        yield from (taken := self._occupied(self._tied))
+        if taken:
+            return
+        homes = [*_project_nodes(tied), *self._occupied(self._whole), *_project_nodes(self._whole)]
+        if not self._whole:
+            yield from homes
+            return
+        yield from self._first_to_fit(tied, filter(None, map(self._nodes.get, homes)))
+        by_load = sorted(self._nodes.all(), key=lambda info: (info.tasks_total, info.id))
+        yield from self._first_to_fit(self._whole, by_load) or self._first_to_fit(tied, by_load)
+
+    def _occupied(self, members: Sequence[Member]) -> list[NodeId]:
+        """Return the available nodes that have volumes or tasks of a group: those with volumes first, then by task count."""
+        view = self._view
+        tasks: Counter[str] = Counter()
+        with_data: set[str] = set()
+        for service, spec in members:
+            for name in persistent_volumes(spec):
+                held = (copy for copy in view.copies_of(name) if copy.holders)
+                with_data.update(copy.node_id for copy in (*held, *unclaimed_copies(view, name)))
+            if service.id != self._service.id:
+                # A service that has ended, such as one that prepares a folder, has left its files behind.
+                tasks.update(view.ledger.live_tasks_by_node(service.id) or _completed_on(view, service))
+        ranked = sorted({*with_data, *+tasks}, key=lambda node: (node not in with_data, -tasks[node], node))
+        return [info.id for node in ranked if (info := self._nodes.get(NodeId(node))) is not None and _is_available(info)]
+
+    def _first_to_fit(self, members: Sequence[Member], candidates: Iterable[NodeInfo]) -> list[NodeId]:
+        """Return the first node, if any, that can run all tasks of a group at once, including those that don't exist yet."""
+        return next(([info.id] for info in candidates if self._fits(members, _copy(info))), [])
+
+    def _fits(self, members: Sequence[Member], info: NodeInfo) -> bool:
+        for service, spec in members:
+            needs = TaskRequirements.of(spec, (), nodes_with_stale_copies(self._view, persistent_volumes(spec)), service)
+            filters = applicable_filters(needs)
+            info.slots_of_service = self._view.ledger.live_tasks(service.id, info.id)
+            for _ in range(service.settings.replicas - info.slots_of_service):
+                if first_failed_filter(filters, needs, info) is not None:
+                    return False
+                info.charge(needs)
+        return True
+
+
+def _project_nodes(members: Sequence[Member]) -> list[NodeId]:
+    return sorted({NodeId(service.settings.project_node) for service, _ in members if service.settings.project_node})
+
+
+def _completed_on(view: View, service: Service) -> set[NodeId]:
+    tasks = view.each_task_of_service(service.id)
+    return {task.node_id for task in tasks if view.status_of(task.id).state is TaskState.COMPLETE}
+
+
+def _is_available(info: NodeInfo) -> bool:
+    """Return True if a node takes tasks, or is only reconnecting, as all nodes are after a change of leader."""
+    return info.node.availability is Availability.ACTIVE and info.status.state is not NodeState.DOWN and not info.status.trouble
+
+
+def _copy(info: NodeInfo) -> NodeInfo:
+    return replace(info, used_ports=set(info.used_ports), shared_ports=set(info.shared_ports))
