@@ -877,6 +877,8 @@ class PlanView(View, frozen=True, kw_only=True):
     is_preview: bool = False
     values_hidden: bool = False
     cluster: tuple[EntryPlanView, ...] = ()
+    uploads: tuple[str, ...] = ()
+    """The local files and directories that `stackd apply` sends to the cluster."""
 
 
 class LogLineView(View, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from io import BytesIO
 from pathlib import Path
 from typing import IO
@@ -22,21 +22,21 @@ ROOT = "root"
 _FILE_MODE, _EXECUTABLE_MODE, _DIRECTORY_MODE = 0o644, 0o755, 0o755
 
 
-def pack(files: Iterable[PackedFile], into: IO[bytes]) -> None:
+def pack(files: Iterable[PackedFile], into: IO[bytes], headers: Mapping[str, str] | None = None) -> None:
     """Write `files`, which must be sorted by path, as a reproducible tar archive under a top-level directory named `root`. A
-    single file with an empty path is stored as a file named `root` instead.
+    single file with an empty path is stored as a file named `root` instead. `headers` describe the whole archive.
     """
     written_directories: set[str] = set()
-    with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT) as archive:
+    with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT, pax_headers=headers) as archive:
         for file in files:
             name = f"{ROOT}/{file.path}" if file.path else ROOT
-            for directory in _parent_directories(name):
+            for directory in _parent_directories(f"{name}/" if file.is_directory else name):
                 if directory not in written_directories:
                     written_directories.add(directory)
                     archive.addfile(_tar_info(directory, tarfile.DIRTYPE, _DIRECTORY_MODE))
             if file.link:
                 archive.addfile(_tar_info(name, tarfile.SYMTYPE, 0o777, link=file.link))
-            else:
+            elif not file.is_directory:
                 mode = _EXECUTABLE_MODE if file.executable else _FILE_MODE
                 archive.addfile(_tar_info(name, tarfile.REGTYPE, mode, size=len(file.data)), BytesIO(file.data))
 

@@ -15,14 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.gitops.git import FILES, LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
 from stackd.gitops.placeholders import reject_placeholder
-from stackd.spec.files import Packed, PackedFile
-
-MAX_MOUNT_BYTES = 256 * 1024 * 1024
-"""Maximum size of one bind mount whose files come from git. Every manager stores its archive, along with each version available
-for rollback.
-"""
-
-MAX_MOUNT_FILES = 50_000
+from stackd.spec.files import MAX_MOUNT_BYTES, MAX_MOUNT_FILES, Packed, PackedFile
 
 MAX_SYMLINK_DEPTH = 8
 """Maximum nesting of symlinks that point outside the mounted directory."""

@@ -25,6 +25,13 @@ MAX_FILE_BYTES = MAX_CONFIG_BYTES
 file.
 """
 
+MAX_MOUNT_BYTES = 256 * 1024 * 1024
+"""Maximum size of one bind mount whose files are sent to nodes. Every manager stores its archive, along with each version
+available for rollback.
+"""
+
+MAX_MOUNT_FILES = 50_000
+
 
 class PackedFile(NamedTuple):
     """One file in an archive that carries files from a git repository to the nodes, where a task bind-mounts them.
@@ -36,6 +43,7 @@ class PackedFile(NamedTuple):
     data: bytes = b""
     executable: bool = False
     link: str = ""
+    is_directory: bool = False
 
 
 class Packed(NamedTuple):

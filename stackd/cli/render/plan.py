@@ -114,6 +114,7 @@ def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
             *_commit_lines(plan),
             *entry_lines(plan.cluster),
             *blocks,
+            *(f"upload: {escape_line(one)}" for one in plan.uploads),
             *warning_lines(plan.warnings),
             *_deferrals(plan),
             summary(plan),

@@ -96,6 +96,7 @@ class ControlFactory:
             node_idle=self.node_idle,
             stop=self.stop,
             have_contents=contents.ensure_local,
+            accept_uploads=contents.accept_uploads,
             tags=tags,
             planner=manager.planner,
             usage=manager.usage,

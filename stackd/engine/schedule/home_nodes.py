@@ -21,6 +21,7 @@ from stackd.engine.schedule.placement import TaskGroup
 from stackd.engine.schedule.spread import FAILURE_THRESHOLD
 from stackd.engine.slots.volumes import nodes_with_stale_copies
 from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.missing_volumes import awaited_restore
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.mounted_data import host_folders
 from stackd.engine.state.persistent_volumes import persistent_volumes
@@ -123,6 +124,8 @@ class _HomeChooser:
             for name in persistent_volumes(spec):
                 held = (copy for copy in view.copies_of(name) if copy.holders)
                 with_data.update(copy.node_id for copy in (*held, *unclaimed_copies(view, name)))
+                if (restore := awaited_restore(view, name)) is not None:
+                    with_data.add(restore.node_id)
             if service.id != self._service.id:
                 # A service that has ended, such as one that prepares a folder, has left its files behind.
                 tasks.update(view.ledger.live_tasks_by_node(service.id) or _completed_on(view, service))

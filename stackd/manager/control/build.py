@@ -28,7 +28,7 @@ from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.apply import DeployHandlers
+from stackd.manager.deploy.apply import AcceptUploads, DeployHandlers, refuse_uploads
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
 from stackd.manager.deploy.sops_keys import SopsKeyHandlers
@@ -68,6 +68,7 @@ class Control(DaemonHandlers):
         stop: Callable[[], Awaitable[None]],
         off_loop: OffLoop = asyncio.to_thread,
         have_contents: HaveContents = _no_contents,
+        accept_uploads: AcceptUploads = refuse_uploads,
         tags: TagResolver | None = None,
         planner: SourcePlanner | None = None,
         usage: UsageMonitor | None = None,
@@ -96,7 +97,7 @@ class Control(DaemonHandlers):
             StackHandlers(writer),
             LogHandlers(writer, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
-            DeployHandlers(writer, sealer, off_loop, tags, surveyor),
+            DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads),
             RevisionHandlers(writer, have_contents),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import threading
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
 import msgspec
 
@@ -32,12 +32,27 @@ from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_war
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.volumes.surveys import TargetSurveyor
-from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.stack import StackSpec
+from stackd.spec.stack import MountType, StackSpec
 from stackd.spec.time_zones import check_time_zones
 
 MAX_SUBJECT_LENGTH = 400
+
+AcceptUploads = Callable[[str, Collection[str]], Awaitable[None]]
+"""Checks and replicates the archives with the given digests, which a client has uploaded for the named stack."""
+
+
+async def refuse_uploads(stack: str, digests: Collection[str]) -> None:
+    raise Refused("deploy.mount.content", f"{stack} cannot mount uploaded files: this manager has no content store")
+
+
+def _uploads_of(stack: StackSpec) -> set[str]:
+    """Return the digests of the archives that a stack mounts. Raises Refused unless all are plain read-only bind mounts."""
+    mounts = [mount for service in stack.services for mount in service.task.container.mounts if mount.content]
+    if any(one.type is not MountType.BIND or not one.read_only or one.seeded_from or one.subpath for one in mounts):
+        message = f"{stack.name} cannot mount uploaded files other than as a read-only bind mount"
+        raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
+    return {mount.content for mount in mounts}
 
 
 class DeployHandlers:
@@ -46,8 +61,15 @@ class DeployHandlers:
     """
 
     def __init__(
-        self, writer: Writer, sealer: BlobSealer, off_loop: OffLoop, tags: TagResolver, surveyor: TargetSurveyor
+        self,
+        writer: Writer,
+        sealer: BlobSealer,
+        off_loop: OffLoop,
+        tags: TagResolver,
+        surveyor: TargetSurveyor,
+        accept_uploads: AcceptUploads,
     ) -> None:
+        self._accept_uploads = accept_uploads
         self._surveyor = surveyor
         self._writer = writer
         self._sealer = sealer
@@ -65,9 +87,9 @@ class DeployHandlers:
 
     @handles(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
-        if any(any(contents_of(service.task)) for stack in request.stacks for service in stack.services):
-            message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
-            raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
+        for stack in request.stacks:
+            if digests := _uploads_of(stack):
+                await self._accept_uploads(stack.name, digests)
         owners = [Owner(file=file) for file in request.files]
         environment = self._environment(request)
         prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment, caller)

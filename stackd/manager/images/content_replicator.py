@@ -31,6 +31,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.fetcher import ContentFetcher
+from stackd.content.uploads import check_upload
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
@@ -154,6 +155,13 @@ class ContentReplicator:
                 "have them"
             )
             raise Unavailable("content.majority", message, hint="run `stackd node ls` to find unreachable managers")
+
+    async def accept_uploads(self, stack: str, digests: Collection[str]) -> None:
+        """Check the archives that a client has uploaded for a stack to mount, and replicate them."""
+        await self.ensure_local(digests)
+        for digest in digests:
+            await asyncio.to_thread(check_upload, self.store.path(digest), stack)
+        await self.replicate(digests)
 
     async def ensure_local(self, digests: Collection[str]) -> None:
         """Wait until this manager has the blobs, so that nodes can fetch them. Raises Unavailable if no manager has them."""

@@ -203,6 +203,8 @@ def _print_drain_forecast(daemon: Daemon, target: NodeView) -> None:
         if error.code != "api.method.unknown":
             click.echo(f"warning: cannot predict the effect of the drain: {error.message}", err=True)
         return
+    for line in loss.left_behind:
+        click.echo(f"warning: {line}", err=True)
     if loss.services:
         click.echo(f"While {target.hostname} is drained:\n{shortfall_table(loss)}", err=True)
 

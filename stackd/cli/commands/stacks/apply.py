@@ -31,6 +31,7 @@ from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
+from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.confirm import ask, confirm
@@ -127,6 +128,8 @@ def apply(
     urls: Sequence[UrlView] = ()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
+        project = ProjectFiles(invocation, daemon, files)
+        files = files if in_place else tuple(map(project.pack, files))  # containers that are taken over keep their mounts
         plan_request = PlanRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
@@ -137,7 +140,7 @@ def apply(
             suffix=selection.suffix,
             preview_ns=preview,
         )
-        plan = _plan(daemon, files, plan_request)
+        plan = project.annotate(_plan(daemon, files, plan_request))
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         migration = SwarmMigration(daemon, files) if in_place else None
         if migration and detach:
@@ -157,6 +160,7 @@ def apply(
         confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items
+        project.upload()
         job = ci_job(invocation.environment)
         request = ApplyRequest(
             stacks=tuple(file.spec for file in files),

@@ -21,6 +21,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
 from stackd.cli.commands.stacks.preview import preview_option, request_plan
+from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, request_source_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
@@ -131,15 +132,18 @@ def plan(
     if found is None:
         files = read_stacks(selection, invocation.environment)
         with invocation.daemon() as daemon:
+            project, committed = ProjectFiles(invocation, daemon, files), _stacks_from_git(daemon, files, from_git)
+            files = [one if in_place or one.spec.name in committed else project.pack(one) for one in files]
             request = PlanRequest(
-                stacks=as_committed(files, _stacks_from_git(daemon, files, from_git)),
+                stacks=as_committed(files, committed),
                 files=tuple(file.path for file in files),
                 adopt=adopt,
                 environment=selection.environment,
                 suffix=selection.suffix,
                 preview_ns=preview,
             )
-            found = (public_plan if is_posted else annotate_plan)(request_plan(daemon, request), files)
+            found = request_plan(daemon, request)
+            found = public_plan(found, files) if is_posted else project.annotate(annotate_plan(found, files))
             if in_place and not found.refused:
                 containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     if (files or checkout) and not preview:

@@ -115,7 +115,12 @@ def _check(invocation: Invocation, selection: StackSelection, roots: list[Path],
     for root in roots:
         from stackd.cli.commands.stacks.git_preview import git_source_problems  # lazy import: single files don't need it
 
-        problems = (*problems, *git_source_problems(root, problems, named_environment(selection), strict=from_git))
+        problems = (
+            *problems,
+            *git_source_problems(
+                root, problems, named_environment(selection), strict=from_git, exported=invocation.environment
+            ),
+        )
     return replace(findings, problems=problems)
 
 

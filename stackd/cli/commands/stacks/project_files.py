@@ -1,0 +1,123 @@
+"""Makes the relative bind mounts of a stack with `dialect: compose` work on a cluster, for `stackd apply` and `stackd plan`.
+
+Read-only ones are uploaded, and follow their tasks. The others exist only on this host, which their services then prefer.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import tempfile
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+
+import click
+from msgspec import structs
+
+from stackd.api.node import LOCAL_NODE
+from stackd.api.rpc.method import Empty
+from stackd.api.views import PlanView, WarningView
+from stackd.base.errors import StackdError
+from stackd.base.formatting import format_binary_size
+from stackd.cli.commands.images.push import upload_file
+from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.stack_files import StackFile
+from stackd.content.uploads import pack_upload
+from stackd.engine.state.host_policy import is_within
+from stackd.engine.state.mounted_data import host_folders
+from stackd.spec.files import Packed
+from stackd.spec.host_paths import is_relative
+from stackd.spec.load import load_document
+from stackd.spec.load_context import COMPOSE_DIALECT
+from stackd.spec.resolve.git_mounts import with_packed_content
+from stackd.spec.stack import Mount, MountType, ServiceSpec
+
+
+class ProjectFiles:
+    """The local files that the stacks of one command mount. The archives last until the command ends."""
+
+    def __init__(self, invocation: Invocation, daemon: Daemon, files: Sequence[StackFile]) -> None:
+        self._invocation, self._daemon = invocation, daemon
+        mounts = (mount for file in files for service in file.spec.services for mount in service.task.container.mounts)
+        self._written = {os.path.realpath(one.source) for one in mounts if one.type is MountType.BIND and not one.read_only} - {
+            "/"
+        }
+        self._archives: list[Path] = []
+        self._uploads: list[str] = []
+        self._warnings: list[WarningView] = []
+
+    def pack(self, file: StackFile) -> StackFile:
+        """Return the stack with archives in place of the mounts that can travel."""
+        if file.loaded.dialect != COMPOSE_DIALECT:
+            return file
+        packed = {path: self._pack(file, path) for path in _relative_sources(file)}
+        services = tuple(self._service(one, file.folder, packed) for one in file.spec.services)
+        return replace(file, loaded=replace(file.loaded, spec=structs.replace(file.spec, services=services)))
+
+    def annotate(self, plan: PlanView) -> PlanView:
+        """Add the uploads to a plan, and a warning for each mount that stays behind."""
+        return structs.replace(plan, uploads=tuple(self._uploads), warnings=(*plan.warnings, *self._warnings))
+
+    def upload(self) -> None:
+        """Send the archives that the leader doesn't have yet."""
+        for path in self._archives:
+            with path.open("rb") as archive:
+                upload_file(self._invocation, self._daemon, archive)
+
+    def _service(self, service: ServiceSpec, folder: str, packed: dict[str, Packed | None]) -> ServiceSpec:
+        def travelling(mount: Mount) -> Mount:
+            archive = packed.get(mount.source) if mount.type is MountType.BIND and mount.read_only else None
+            return with_packed_content(mount, os.path.relpath(mount.source, folder), archive) if archive else mount
+
+        mounts, settings = tuple(map(travelling, service.task.container.mounts)), service.settings
+        task = structs.replace(service.task, container=structs.replace(service.task.container, mounts=mounts))
+        if any(mount.source in packed for mount in mounts) or (settings.stays_together and host_folders(task)):
+            settings = structs.replace(settings, project_node=self._local_node)
+        return structs.replace(service, task=task, settings=settings)
+
+    def _pack(self, file: StackFile, source: str) -> Packed | None:
+        """Archive the path `source`, or return None if it stays a bind mount."""
+        from stackd.cli.checkout import repository_root  # lazy import: takes 0.1 s
+
+        path, project = os.path.realpath(source), Path(file.folder).resolve()
+        name = f"{os.path.relpath(source, file.folder)} of {file.spec.name}"
+        if any(is_within(path, one) or is_within(one, path) for one in self._written):
+            if not self._local_node and os.path.exists(path):
+                self._warn(name, "a service may write to it", "mount it with :ro everywhere, or copy it to the service's node")
+            return None
+        if not is_within(path, str(repository_root(project) or project)):
+            self._warn(name, "it is outside the project")
+            return None
+        target = self._directory / str(len(self._archives))
+        with target.open("w+b") as archive:
+            try:
+                pack_upload(Path(path), file.spec.name, archive)
+            except StackdError as error:
+                self._warn(name, error.message)
+                return None
+            size = archive.tell()
+            archive.seek(0)
+            self._archives.append(target)
+            self._uploads.append(f"{name} ({format_binary_size(size)})")
+            return Packed(hashlib.file_digest(archive, "sha256").hexdigest(), size)
+
+    def _warn(self, name: str, reason: str, hint: str = "the service's node must have it at the same path") -> None:
+        self._warnings.append(WarningView(message=f"{name} is not uploaded, and stays a bind mount: {reason}", hint=hint))
+
+    @cached_property
+    def _directory(self) -> Path:
+        return Path(click.get_current_context().with_resource(tempfile.TemporaryDirectory(prefix="stackd-")))
+
+    @cached_property
+    def _local_node(self) -> str:
+        return self._daemon.call(LOCAL_NODE, Empty()).node_id if self._invocation.is_local else ""
+
+
+def _relative_sources(file: StackFile) -> list[str]:
+    """Return the absolute paths of the bind mounts that the stack's files give relative to the project."""
+    assert file.inputs is not None
+    mounts = (item.value for service in load_document(*file.inputs).document.services.values() for item in service.volumes)
+    sources = (one.source for one in mounts if one.type == MountType.BIND and is_relative(one.source))
+    return sorted({os.path.normpath(os.path.join(file.folder, source)) for source in sources})
