@@ -230,7 +230,7 @@ class ProcessHost:
         Named volumes persist, with their labels stored alongside. Anonymous volumes are removed with the task.
         """
         for number, mount in enumerate(mounts):
-            if mount.create_host_path:
+            if mount.create_host_path and not os.path.exists(mount.source):
                 os.makedirs(mount.source, exist_ok=True)
             if mount.type is not MountType.VOLUME:
                 continue
