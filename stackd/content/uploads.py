@@ -40,6 +40,8 @@ def _list(top: Path) -> list[tuple[str, int]]:
         if size > MAX_MOUNT_BYTES or len(found) > MAX_MOUNT_FILES:
             limit = format_binary_size(MAX_MOUNT_BYTES) if size > MAX_MOUNT_BYTES else f"{MAX_MOUNT_FILES} files"
             raise StackdError("spec.mount.too_large", f"it has more than {limit}")
+    if len(found) == 1 and stat.S_ISDIR(found[0][1]):  # such as the one that a node created for a missing path
+        raise StackdError("spec.file.empty", "it is empty")
     return sorted(found)
 
 

@@ -69,7 +69,11 @@ class ProjectFiles:
     def _service(self, service: ServiceSpec, folder: str, packed: dict[str, Packed | None]) -> ServiceSpec:
         def travelling(mount: Mount) -> Mount:
             archive = packed.get(mount.source) if mount.type is MountType.BIND and mount.read_only else None
-            return with_packed_content(mount, os.path.relpath(mount.source, folder), archive) if archive else mount
+            if archive is None:
+                return mount
+            return with_packed_content(
+                structs.replace(mount, create_host_path=False), os.path.relpath(mount.source, folder), archive
+            )
 
         mounts, settings = tuple(map(travelling, service.task.container.mounts)), service.settings
         task = structs.replace(service.task, container=structs.replace(service.task.container, mounts=mounts))
