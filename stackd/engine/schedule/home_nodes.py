@@ -65,8 +65,7 @@ class _HomeChooser:
         return next((one for one in usable if self._take(one, leaving)), NodeId(""))
 
     def _last_node(self, earlier: Sequence[Task]) -> NodeId | None:
-        """Return the node on which a slot may have data that the cluster doesn't track. `earlier` are its tasks, newest first.
-        """
+        """Return the node on which a slot may have untracked data. `earlier` are its tasks, newest first."""
         if not self._spec.lifecycle and all(mount.read_only for mount in host_folders(self._spec)):
             return None
         for task in earlier:

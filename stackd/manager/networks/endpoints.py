@@ -304,8 +304,7 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
 
 
 def _hostname(view: View, task: Task) -> str:
-    """Return the host name set in the task's spec, with its template expanded. An invalid template fails the task on its node.
-    """
+    """Return the task's host name, with its template expanded. An invalid template fails the task on its node."""
     row, service, node = view.specs.get(task.spec), view.services.get(task.service_id), view.node_statuses.get(task.node_id)
     if row is None:
         return ""
