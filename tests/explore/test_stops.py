@@ -19,6 +19,12 @@ def test_a_commit_for_a_stopped_stack_ends_the_wait_and_is_promoted_only_after_t
         assert advance(hints_of(run, "approval"))
 
 
+def test_commands_for_whole_sources_name_the_source_of_a_stack():
+    with simulation(SHAPES["stop-first"], seed=1) as (run, advance):
+        assert f"`stackd sync {SOURCE}`" in advance(enter(run, f"sync {STACK}")).output
+        assert f"`stackd rollback --source={SOURCE}`" in advance(enter(run, f"rollback {STACK}")).output
+
+
 def test_a_stopped_service_holds_up_no_commit_that_leaves_it_alone():
     with simulation(SHAPES["auto-rollback"], seed=1) as (run, advance):
         advance(enter(run, "stop worker"))

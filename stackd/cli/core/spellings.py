@@ -23,6 +23,8 @@ def canonical(root: click.Group, arguments: Sequence[str]) -> list[str]:
         if name in _GLOBAL_OPTIONS and name not in options_of(command):
             length = 1 if has_value else 1 + _GLOBAL_OPTIONS[name]
             moved, left = moved + left[:length], left[length:]
+        elif left[0] == "-H" and not path:
+            left[0] = "--host"
         elif left[0] == "help":
             moved, left = ["--help"], left[1:]
         elif left[0] in ("--version", "-v", "-V") and not path:

@@ -13,7 +13,8 @@ COLUMNS = ContextVar("columns", default=0)
 _WORD = re.compile(r" *(?:`[^`]*`|\S)+")
 _INDENT = re.compile(r" *(?:\| )?")
 _GAP = 2
-_SENTENCES = ("MESSAGE", "ERROR", "WHY", "WHY NOT", "WHAT WOULD HELP", "SUBJECT")
+_RANKS = {"NAME": -3, "CURRENT STATE": -2, "STATE": -2, "NODE": -1}
+"""The columns that stay in a narrow table before all others, lowest first."""
 
 
 @contextmanager
@@ -44,21 +45,26 @@ def _wrap_line(line: str, width: int) -> Iterator[str]:
 
 
 def narrow_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Format a table that is too wide. Empty columns are left out. Then sentences, and after them the widest columns, move to
-    lines below their rows until the rest fits.
+    """Format a table that is too wide. Empty columns are left out. Of the others, the narrowest stay, and the rest go below
+    their rows.
     """
     widths = [max(len(line[column]) for line in (headers, *rows)) for column in range(len(headers))]
-    kept = [column for column in range(len(headers)) if not rows or any(row[column] for row in rows)]
-    movable = [column for column in kept[1:] if headers[column] != "NAME"]
-    movable.sort(key=lambda column: (headers[column] in _SENTENCES, "STATE" not in headers[column], widths[column]))
-    while movable and sum(widths[column] + _GAP for column in kept) - _GAP > COLUMNS.get():
-        kept.remove(movable.pop())
+    filled = [column for column in range(len(headers)) if not rows or any(row[column] for row in rows)]
+    kept = [0]
+    for column in sorted(set(filled) - {0}, key=lambda column: (_RANKS.get(headers[column], 0), widths[column])):
+        if sum(widths[one] + _GAP for one in kept) + widths[column] <= COLUMNS.get():
+            kept = sorted((*kept, column))
 
     def aligned(row: Sequence[str]) -> str:
         return "".join(row[column].ljust(widths[column] + _GAP) for column in kept).rstrip()
 
     lines = [aligned(headers)]
     for row in rows:
-        moved = [f"  {headers[column].lower()}: {cell}" for column, cell in enumerate(row) if cell and column not in kept]
-        lines += (aligned(row), *([wrap("".join(moved))] if moved else ()))
+        below: list[str] = []
+        for text in (f"  {headers[at].lower()}: {cell}" for at, cell in enumerate(row) if cell and at not in kept):
+            if below and len(below[-1]) + len(text) <= COLUMNS.get():
+                below[-1] += text
+            else:
+                below.append(text)
+        lines += (aligned(row), *map(wrap, below))
     return "\n".join(lines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import difflib
+import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
@@ -16,6 +17,7 @@ from stackd.cli.core.options import DURATION, RejectedOption
 from stackd.cli.guesses.command_line import CommandLine, is_valid, split
 from stackd.cli.guesses.vocabulary import COMMANDS, KINDS, OPTIONS, VERBS
 
+_MIN_HASH = 4
 _WORKLOADS = ("", "service", "task", "stack", "all", "env", "image", "revision")
 _FILE_OPTIONS = ("-f", "--file", "--filename", "-c", "-k")
 _STACK_OPTIONS = ("-n", "--namespace", "-p", "--project-name", "--stack")
@@ -65,6 +67,8 @@ def _intent_of(line: CommandLine) -> _Intent:
     elif verb in KINDS and verb not in VERBS:
         is_listing = not names or (verb.endswith("s") and len(names) == 1 and names[0] not in VERBS)
         kind, verb = ("", verb) if is_listing and verb in COMMANDS else (KINDS[verb], "ls" if is_listing else names.pop(0))
+    if verb == "get" and names and "," in names[0]:
+        names[0] = "all"
     for word in names[:2]:
         prefix, slash, name = word.partition("/")
         is_kind = prefix in KINDS or word in ("all", "env", "generic")
@@ -77,6 +81,15 @@ def _intent_of(line: CommandLine) -> _Intent:
         line.options += [("-f", file), ("-p", names.pop())]
     if verb in ("rm", "delete", "down") and line.take(*_FILE_OPTIONS):
         verb = "down"
+    if verb in ("rollback", "undo") and (revision := line.take("--to", "--revision", "--to-revision")):
+        return (
+            _Intent("history", "", names)
+            if revision.isdigit() and len(revision) < _MIN_HASH
+            else _Intent("rollback", "stack", [revision])
+        )
+    if verb == "sync" and ("--dry-run", None) in line.options:
+        line.options.remove(("--dry-run", None))
+        return _Intent("plan", "source", names)
     if verb == "up" and (scaling := line.take("--scale")):
         return _Intent("scale", "", [scaling])
     if verb == "exec" and not line.program:
@@ -96,7 +109,12 @@ def _candidates(root: click.Group, line: CommandLine, intent: _Intent) -> Iterat
     command, depth = find_command(root, line.words)
     if kind and (verb != "ls" or not names or f"ls {kind} *" in COMMANDS):
         yield from listed(f"{verb} {kind}") if isinstance(command, click.Group) or verb in ("scale", "stats") else ()
-    if depth and line.words[0] not in ("up", "down", "diff", "ls", "inspect"):
+    is_reread = (
+        line.words[0] in ("up", "down", "diff", "ls", "inspect")
+        or line.words == ["config"]
+        or (depth == 1 and line.words[0] != verb)
+    )
+    if depth and not is_reread:
         yield (
             " ".join((*line.words[:depth], "{names}")),
             names if depth == 1 and line.words[0] not in KINDS else line.words[depth:],
@@ -162,15 +180,18 @@ def _expand(part: str, names: list[str], line: CommandLine) -> list[str]:
         case "{file}":
             files = [value for option, value in line.options if option in _FILE_OPTIONS and value]
             line.take(*_FILE_OPTIONS)
-            files = files or [one for one in names if re.search("[./]", one)] or ["."]
+            files = files or [one for one in names if re.search("[./]", one) or os.path.isdir(one)] or ["."]
             return [word for file in files for word in ("-f", file)][1:]
     values = {
-        "{name}": lambda: name,
+        "{name}": lambda: name.partition("=")[0],
         "{service}": lambda: name.partition(".")[0],
         "{value}": lambda: (rest or ["IMAGE"])[-1].rpartition("=")[2],
         "{image}": lambda: line.take("--image") or "IMAGE",
         "{port}:{port}": lambda: "{0}:{0}".format(line.take("--port") or "80"),
-        "{content}": lambda: line.take("--from-file", "--file").rpartition("=")[2] or "-",
+        "{content}": lambda: (
+            line.take("--from-file", "--file").rpartition("=")[2]
+            or next((one for one in rest if one.startswith(("./", "/"))), "-")
+        ),
         "{label}": lambda: name.rstrip("/").rpartition("/")[2].removesuffix(".git"),
         "{url}": lambda: line.take("--git", "--repo", "--url") or next((one for one in names if "/" in one), "URL"),
     }

@@ -74,6 +74,7 @@ def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
     metavar="HOST[:PORT]",
     help="Advertised address, as in `cluster init`; preferably that of a former manager.",
 )
+@result_option
 @pass_invocation
 def restore(
     invocation: Invocation,
@@ -101,16 +102,21 @@ def restore(
         lambda key: restore_node(file, options, listen=listen_addr, advertise=advertise_addr, unlock_key=key),
     )
     contents = f"{count(restored.stacks, 'stack')}, {count(restored.nodes, 'node')}"
-    click.echo(
+    report(
+        restored.identity.node_id,
         f"Restored the cluster state of {rfc3339(restored.as_of)} "
-        f"with node {restored.identity.node_id} as its manager: {contents}."
+        f"with node {restored.identity.node_id} as its manager: {contents}.",
     )
-    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; `stackd status` then lists what is left to do.")
+    click.echo(
+        f"Start it with `stackd daemon --data-dir {directory}`; `stackd status` then lists what is left to do.",
+        err=invocation.as_json,
+    )
 
 
 @click.command("force-new", epilog=example("stackd cluster force-new", "stackd cluster force-new --data-dir /srv/stackd --yes"))
 @DATA_DIR
 @click.option("--yes", is_flag=True, help="Don't ask.")
+@result_option
 @pass_invocation
 def force_new(invocation: Invocation, data_dir: Path | None, yes: bool) -> None:
     """Recover from a lost quorum with a single manager.
@@ -128,8 +134,11 @@ def force_new(invocation: Invocation, data_dir: Path | None, yes: bool) -> None:
         )
     _confirm(invocation, f"Make the manager in {directory} the only manager, and permanently exclude the others?", yes=yes)
     identity = _with_unlock_key(invocation, lambda key: recovery.force_new(directory, key))
-    click.echo(f"Node {identity.node_id} is now the only manager of its cluster.")
-    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; then remove or demote the managers that are gone.")
+    report(identity.node_id, f"Node {identity.node_id} is now the only manager of its cluster.")
+    click.echo(
+        f"Start it with `stackd daemon --data-dir {directory}`; then remove or demote the managers that are gone.",
+        err=invocation.as_json,
+    )
 
 
 def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:

@@ -26,6 +26,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, table, warning_lines
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.results import report, result_option
 
 
 @click.group(
@@ -40,6 +41,7 @@ def backup() -> None:
 
 @backup.command(epilog=example("stackd backup resume shop_data"))
 @click.argument("volumes", metavar="VOLUME...", nargs=-1, required=True)
+@result_option
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
@@ -51,7 +53,7 @@ def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
     with invocation.daemon() as daemon:
         for name in volumes:
             daemon.call(RESUME_BACKUPS, ResumeBackupsRequest(volume=name))
-            click.echo(name)
+            report(name)
 
 
 @backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))
@@ -164,6 +166,7 @@ def ls(invocation: Invocation) -> None:
 
 @target.command(epilog=example("stackd backup target rm nas"))
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...]) -> None:
@@ -174,4 +177,4 @@ def rm(invocation: Invocation, names: tuple[str, ...]) -> None:
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_BACKUP_TARGET, TargetRequest(name=name))
-            click.echo(name)
+            report(name)

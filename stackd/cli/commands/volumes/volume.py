@@ -40,6 +40,7 @@ from stackd.cli.render.formats import document, list_document, table
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_volume, volume_table
+from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 
 
@@ -84,6 +85,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
 @click.argument("name")
 @click.option("--to", default="", metavar="NODE", help="Use this node's copy of the volume from now on.")
+@result_option
 @host_option
 @pass_invocation
 def release(invocation: Invocation, name: str, to: str) -> None:
@@ -96,7 +98,7 @@ def release(invocation: Invocation, name: str, to: str) -> None:
     with invocation.daemon() as daemon:
         daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
         problems = daemon.call(STATUS, Empty()).problems or ()
-    click.echo(name)
+    report(name)
     if any((one.kind, one.subject) == ("backup-paused", name) for one in problems):
         click.echo(_pause_note(name), err=True)
 
@@ -106,13 +108,14 @@ def release(invocation: Invocation, name: str, to: str) -> None:
 @click.option(
     "--node", default="", metavar="NODE", help="Node whose copy of the volume to delete; required if there are several."
 )
+@result_option
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, name: str, node: str) -> None:
     """Delete an unused or missing copy of a volume and all its data."""
     with invocation.daemon() as daemon:
         daemon.call(REMOVE_VOLUME, RemoveVolumeRequest(name=name, node=node))
-    click.echo(name)
+    report(name)
 
 
 @volume.command(
