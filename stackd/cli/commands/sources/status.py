@@ -131,7 +131,7 @@ def sync(
         try:
             found = daemon.call(SYNC, request)
         except StackdError as error:
-            if error.code in ("source.not_found", "source.unknown") and (target := Resolver(daemon).find(source)) is not None:
+            if error.code == "source.not_found" and (target := Resolver(daemon).find(source)) is not None:
                 owner = source_of(daemon, target)
                 error.hint = (
                     hint_with(source, [owner]) if owner else f"{target.stack} has no source; run `stackd apply -f FILE`"
