@@ -75,7 +75,7 @@ def measure_swarm(rounds: int) -> Figures:
 
         def service(verb: str, *arguments: str) -> None:
             command = ["docker", "-H", engine.url, "service", verb, "--quiet", "--no-resolve-image", *arguments]
-            subprocess.run(command, check=True, capture_output=True)
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
         def running() -> set[str]:
             lines = engine.docker("service", "ps", "web", "--format", "{{.ID}} {{.CurrentState}}").splitlines()
