@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import assert_never
 
+from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
@@ -19,6 +20,8 @@ from stackd.engine.state.task_counts import running_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
+
+_FEW_TASKS = 10
 
 
 def waits_for_dependencies(draft: Draft, service: Service) -> bool:
@@ -106,9 +109,11 @@ def desired_task_count(view: View, service: Service) -> int:
 
 def _has_run(view: View, service: Service) -> bool:
     """Return True if a service without a running task satisfies `service_started`: it has finished its work, or has Compose's
-    life cycle and its program was started.
+    life cycle and its program was started. While many tasks have yet to start, each of their reports causes this check, so it
+    reads only the first slot.
     """
-    for task in view.each_task_of_service(service.id):
+    is_starting = view.ledger.underway.count(service.id) > _FEW_TASKS
+    for task in view.tasks_in_slots(service.id, {(1, NodeId(""))}) if is_starting else view.each_task_of_service(service.id):
         status, row = view.status_of(task.id), view.specs.get(task.spec)
         was_started = (status.state is TaskState.STARTING and status.pid) or status.state is TaskState.FAILED
         if task.spec == service.spec and (status.state is TaskState.COMPLETE or (was_started and row and row.spec.lifecycle)):
