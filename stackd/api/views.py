@@ -879,6 +879,8 @@ class PlanView(View, frozen=True, kw_only=True):
     cluster: tuple[EntryPlanView, ...] = ()
     uploads: tuple[str, ...] = ()
     """The local files and directories that `stackd apply` sends to the cluster."""
+    known_level: int = 6
+    """The highest feature level whose fields the manager has read in the request. Managers up to level 6 don't report it."""
 
 
 class LogLineView(View, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView, WarningView
 from stackd.base.ids import ServiceId
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
 from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
@@ -106,6 +107,7 @@ def make_plan(
         losses = new_loss_warnings(start, copy, changed, abandoned)
     return PlanView(
         base_version=base_version(before),
+        known_level=FEATURE_LEVEL,
         changes=bool(changed or command.prune),
         services=tuple(
             replace(

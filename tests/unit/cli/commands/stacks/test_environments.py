@@ -85,3 +85,9 @@ def test_unused_environment_override_file_is_reported_with_the_option_that_appli
     out = stackd("validate", "-f", "shop").out
     assert "shop/stack.staging.yaml: is an environment's override file, which applies only with --environment staging" in out
     assert "shop/compose.other.yaml: counts as a stack only if" in out
+
+
+def test_apply_deploys_nothing_if_an_older_manager_would_ignore_the_dialect(stackd, tmp_path):
+    (tmp_path / "new.yaml").write_text("name: new\nx-stackd: {dialect: compose}\nservices: {web: {image: 'web:1'}}")
+    done = stackd("apply", "-f", str(tmp_path / "new.yaml"))
+    assert (done.code, "cannot deploy web: the manager runs an older stackd" in done.err) == (3, True)
