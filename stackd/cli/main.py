@@ -162,7 +162,7 @@ def _with_guess(error: BaseException, invocation: Invocation) -> BaseException:
 
 def _asks_for_json(arguments: Sequence[str]) -> bool:
     """Return True if the arguments request JSON output. Used for errors in command lines that failed to parse."""
-    return re.search(r"(^| )(-o ?|--output[ =]|--)json( |$)", " ".join(arguments)) is not None
+    return re.search(r"(^| )(-o ?|--output[ =]|--)jsonl?( |$)", " ".join(arguments)) is not None
 
 
 def _discard_stdout() -> None:

@@ -1,4 +1,4 @@
-"""The public Python names of `stackd.api` and `stackd.spec`, which programs use as a client and as a parser.
+"""The public Python names of a release: those of `stackd.client` or, before it existed, of `stackd.api` and `stackd.spec`.
 
 Run as a script, this prints the names of the stackd that the interpreter imports, one a line:
 
@@ -22,7 +22,8 @@ PACKAGES = ("api", "spec")
 def public_names() -> Iterator[str]:
     """Yield every public name that a module of the public packages defines."""
     root = Path(stackd.__file__).parents[1]
-    for path in sorted(path for package in PACKAGES for path in (root / "stackd" / package).rglob("*.py")):
+    earlier = (path for package in PACKAGES for path in (root / "stackd" / package).rglob("*.py"))
+    for path in list(root.glob("stackd/client.py")) or sorted(earlier):
         module = ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
         for name in dict.fromkeys(_defined(ast.parse(path.read_text()).body)):
             yield f"{module}:{name}{_parameters(_resolve(module, name))}"

@@ -5,7 +5,7 @@ The files go into a directory named after the commit:
     offer.txt          the facts that programs, scripts and other versions rely on (offer.py)
     samples.json       an encoded sample of every stored or transmitted record (samples.py)
     feature_level.txt  the highest feature level that the release can read
-    python_names.txt   the public names of `stackd.api` and `stackd.spec` (python_names.py)
+    python_names.txt   the public Python names (python_names.py)
     data.tar.gz        a manager's data directory after a scripted session (life.py), ann.json and shop.backup
     pages.json         the `-o json` output of commands on that manager
     requirements.txt   the versions of the release's dependencies
