@@ -12,7 +12,7 @@ PARALLEL := --numprocesses=auto --dist=loadfile
 unexport PYTHONDONTWRITEBYTECODE
 
 DEPLOY := tests/integration/cli/test_demo.py::test_demo_serves_a_request_and_cleans_up
-COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
+COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal --fork-strategy fewest \
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links
 RESOLVE := $(COMPILE) pyproject.toml
 UPGRADE ?= --upgrade

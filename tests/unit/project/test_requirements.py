@@ -43,8 +43,7 @@ def test_requirements_files_have_hashes_and_no_registry_urls() -> None:
     for path in (ROOT / "packaging").glob("requirements*.txt"):
         text = path.read_text()
         assert "://" not in text
-        pins = re.findall(r"(?m)^[\w.-]+==", text)  # a package may have one for each Python version
-        assert len(pins) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
+        assert len(pinned(path.name)) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
 
 
 def test_production_requirements_pin_the_same_versions_as_the_dev_requirements() -> None:
