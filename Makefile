@@ -5,6 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 PIP := -m pip --quiet --disable-pip-version-check
 ARGS ?=
+DIST ?= dist
 
 # One process per core. A file's tests stay together, because they share fixtures.
 PARALLEL := --numprocesses=auto --dist=loadfile
@@ -33,7 +34,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak explore commits mutants mutants-quick release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
@@ -128,6 +129,14 @@ check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries
 deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, for Debian 12 and 13
 	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
 
+# The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
+dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian package and their checksums
+	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
+	$(BIN)/python -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
+	$(BIN)/python $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
+	$(BIN)/python packaging/deb/build.py --out "$(DIST)" $(DEB_ARGS)
+	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
+
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
@@ -197,4 +206,4 @@ release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and d
 	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)
 
 clean:           ## remove the virtual environment, the builds and the caches
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info stackd_*.deb
+	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist *.egg-info stackd_*.deb

@@ -34,3 +34,21 @@ jobs:
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}
+
+  publish:
+    if: github.ref_type == 'tag' && github.event_name == 'push'
+    needs: [merge, release]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make dist
+      - name: Check that the tag names the version
+        run: ls "dist/stackd-${GITHUB_REF_NAME#v}.tar.gz"
+      - run: awk '/^## / { n++; next } n == 1' CHANGELOG.md >notes.md
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md dist/*
+        env:
+          GH_TOKEN: ${{ github.token }}

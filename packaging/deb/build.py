@@ -25,8 +25,8 @@ HERE = Path(__file__).resolve().parent
 CHECKOUT = HERE.parents[1]
 REQUIREMENTS = CHECKOUT / "packaging/requirements.txt"
 
-PYTHONS = (11, 12, 13)
-"""Minor versions of Python 3, from that of Debian 12 to that of Debian 13."""
+PYTHONS = (11, 12, 13, 14)
+"""Supported minor versions of Python 3. The oldest is that of Debian 12."""
 
 GLIBC = 36
 """Minor version of the oldest supported glibc, which is Debian 12's."""
