@@ -119,11 +119,12 @@ class BridgeNetwork:
             assert self._subnet is not None
             return ipam.gateway(self._subnet)
 
-    def attach(self, endpoint: BridgeEndpoint, namespace: str, *, routed: bool = True) -> None:
+    def attach(self, endpoint: BridgeEndpoint, namespace: str, *, routed: bool = True, sealed: bool = False) -> None:
         """Connect a task's network namespace (a path such as /proc/PID/ns/net) to the bridge with a veth pair, and assign the
         task's address.
 
-        With `routed` it also gets a default route; without one it reaches only the bridge's subnet.
+        With `routed` it also gets a default route; without one it reaches only the bridge's subnet. If it is `sealed`, its
+        interface stays down, so that it can't reach the host either.
         """
         with self._lock:
             assert self._bridge is not None
@@ -139,7 +140,8 @@ class BridgeNetwork:
                 inner.set_up(inner.index("lo"))
                 index = inner.index(_TASK_INTERFACE)
                 inner.add_address(index, IPv4Interface((endpoint.address, self._subnet.prefixlen)))
-                inner.set_up(index)
+                if not sealed:
+                    inner.set_up(index)
                 if routed:
                     inner.add_default_route(index, ipam.gateway(self._subnet))
 

@@ -30,6 +30,7 @@ from stackd.net.bridge.host_network import open_loopback
 from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.backend import PortBackend
+from stackd.spec.rehearsal import SEALED_LABEL
 from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 
 T = TypeVar("T")
@@ -130,7 +131,8 @@ async def _spawn(
 def _attach_network(host: ProcessHost, context: TaskContext, endpoint: BridgeEndpoint | None, namespace: str) -> None:
     """Attach the task's network namespace to the bridge, or bring up only loopback. Do nothing for host networking."""
     if endpoint is not None:
-        host.network().attach(endpoint, namespace, routed=_has_egress(context))
+        is_sealed = not _has_egress(context) and any(SEALED_LABEL in dict(one.labels) for one in context.networks.values())
+        host.network().attach(endpoint, namespace, routed=_has_egress(context), sealed=is_sealed)
     elif not host_network(context.spec):
         open_loopback(namespace)
 
