@@ -12,6 +12,7 @@ from functools import lru_cache
 import msgspec
 
 from stackd.api.environments import PreviewView, PromotionView
+from stackd.api.restore_views import RehearsalView
 from stackd.api.run_views import RunsView
 from stackd.base.time import MILLISECOND, SECOND, Instant
 
@@ -265,6 +266,7 @@ class StackView(View, frozen=True, kw_only=True):
     warnings: tuple[WarningView, ...] = ()
     environment: str = ""
     preview: PreviewView | None = None
+    rehearsals: tuple[RehearsalView, ...] = ()
 
 
 class DiskView(View, frozen=True, kw_only=True):

@@ -24,6 +24,9 @@ NODE_TAG_PREFIX = "node:"
 MANUAL_TAG = "manual"
 """restic tag that marks a snapshot which a user asked for. No retention policy deletes it."""
 
+BEFORE_UPDATE_TAG = "before-update"
+"""restic tag of a snapshot that an update has waited for. Its tasks were held, and no dump was made for it."""
+
 CLUSTER_TAG_PREFIX = "cluster:"
 """Prefix of the restic tag that records which cluster took a snapshot."""
 

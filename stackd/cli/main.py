@@ -78,6 +78,7 @@ SECTIONS = {
         CommandEntry("route", "cluster.route:route", "Show the URLs of services."),
         CommandEntry("volume", "volumes.volume:volume", "Manage volumes and their backups."),
         CommandEntry("backup", "volumes.backup:backup", "Manage backup targets and schedules."),
+        CommandEntry("rehearse", "volumes.rehearse:rehearse", "Run an isolated copy of a stack on its latest backups."),
         CommandEntry("config", "stacks.config:config", "Manage configs, or print stack files in canonical form."),
         CommandEntry("secret", "objects.secret:secret", "Manage secrets and encrypt files for git."),
         CommandEntry("image", "images.image:image", "Manage images."),

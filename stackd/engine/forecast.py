@@ -22,6 +22,7 @@ from stackd.engine.admit.data_inputs import (
     ReportSurvey,
 )
 from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply, ReportTasks, Wake
+from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.early_checks import first_check_delay
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
@@ -37,7 +38,7 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.dirty import PREVIEWS
 from stackd.engine.state.missing_volumes import open_restores
-from stackd.engine.state.model import Service, Task
+from stackd.engine.state.model import Service, Stack, Task
 from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
 from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
@@ -145,7 +146,7 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-_Event = Wake | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
+_Event = Wake | ReportCheckpoint | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
 
 
 class ForecastRun:
@@ -181,6 +182,8 @@ class ForecastRun:
             self._records[task.service_id] += 1
             self._running[task.service_id] += self._store.view.status_of(task.id).state is TaskState.RUNNING
             self._expect_report(task, now)
+        for stack in self._store.view.stacks.values():
+            self._expect_checkpoint(stack, now)
         for rollout in self._store.view.rollouts.values():
             self._expect_verdict(rollout, now)
         _, *replies = self._decide((Wake(services=tuple(_services_with_deadlines(self._store.view))), *inputs), now)
@@ -262,6 +265,8 @@ class ForecastRun:
         for row in transaction.puts:
             if isinstance(row, Service) and (not row.removing or is_finishing(row)) and (found := update_blockers(view, row)):
                 self.result.waits.setdefault(row.id, found[0].condition)
+            if isinstance(row, Stack):
+                self._expect_checkpoint(row, now)
             if isinstance(row, Rollout):
                 self._expect_verdict(row, now)
             if isinstance(row, TaskStatus) and row.reason == VOLUME_UNCHECKED:
@@ -280,6 +285,12 @@ class ForecastRun:
             self._running[task.service_id] += (action == RUNNING) - (action == STOPPED)
         for service, count in before.items():
             self.result.lowest[service] = min(self.result.lowest.get(service, count), self._running[service])
+
+    def _expect_checkpoint(self, stack: Stack, now: Instant) -> None:
+        """Queue the snapshots that a stack's update waits for, assuming that they take as long as a job."""
+        if (pending := stack.data.pending) is not None:
+            report = ReportCheckpoint(stack=stack.name, at=pending.at, volumes=pending.volumes)
+            self._push(after(now, self._timings.run_ns), report)
 
     def _expect_verdict(self, rollout: Rollout, now: Instant) -> None:
         """In a simulated deployment, queue the end of a canary. The simulation assumes that the canary passes, and that a user

@@ -29,6 +29,7 @@ from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Meter, Writer
+from stackd.manager.deploy.data_rollback import DataRollbackRunner
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, ProbeHost
 from stackd.manager.dispatcher.session import AgentSession
@@ -42,6 +43,7 @@ from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
+from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
 from stackd.manager.sources.promotion_watch import PromotionWatch
@@ -49,6 +51,7 @@ from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.checkpoints import CheckpointTaker
 from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.raft import consensus
@@ -139,6 +142,9 @@ class Manager:
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,
             TargetSurveyor(writer, backups).controller,
+            CheckpointTaker(writer, backups).controller,
+            DataRollbackRunner(writer, backups).controller,
+            RehearsalRunner(writer, backups, self.planner).controller,
             JobScheduler(writer).controller,
             MissingVolumeRestorer(writer, backups).controller,
             AutoRestorer(writer, backups).controller,

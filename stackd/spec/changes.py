@@ -30,6 +30,7 @@ _SECTIONS = {
     "job_timeout_ns": "x-stackd.run.timeout",
     "run": "x-stackd.run",
     "backup": "x-stackd.backup",
+    "rehearse": "x-stackd.rehearse",
     "restores_missing": "x-stackd.volumes.when_missing",
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",

@@ -88,6 +88,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         job_timeout_ns=deployed_job_timeout(extension.run),
         run=extension.trigger,
         backup=extension.backup,
+        rehearse=extension.rehearse if extension.backup else None,
         restores_missing=extension.when_missing == "restore" and extension.backup is not None,
         pin_image=bool(extension.pin_image),
         canary=_canary(extension.canary),

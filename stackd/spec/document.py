@@ -15,6 +15,7 @@ from msgspec import field
 from stackd.base.time import Duration
 from stackd.spec.block_io import BlockIo
 from stackd.spec.nodes import Node
+from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.run import RunDocument, RunSettings, run_settings
 from stackd.spec.stack import BackupSettings, Route
 
@@ -251,6 +252,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     canary: CanaryDocument | None = None
     dialect: str = ""
     when_missing: str = ""
+    rehearse: RehearsalSettings | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -18,6 +18,7 @@ from stackd.spec.document import Extension, ServiceDocument
 from stackd.spec.merge import field_default
 from stackd.spec.nodes import Mapping, Node, Scalar
 from stackd.spec.read.value import EXTENSION
+from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.stack import BackupSettings
 
 T = TypeVar("T")
@@ -69,6 +70,8 @@ def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[st
         return "routes", ()
     if isinstance(record, BackupSettings) and name == "hold":
         return "stops", ()
+    if isinstance(record, RehearsalSettings) and name == "timeout":
+        return "timeout_ns", ()
     if name == EXTENSION:
         name = "extension"
     elif name.startswith("x-"):

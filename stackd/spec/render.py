@@ -28,6 +28,7 @@ from stackd.spec.document import (
 from stackd.spec.host_paths import host_path
 from stackd.spec.interpolate import SECTIONS, escaped
 from stackd.spec.read.value import EXTENSION
+from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.stack import BackupSettings, MountType, Route
 
 _DURATIONS = frozenset(
@@ -68,6 +69,8 @@ def render(document: StackDocument, directory: str | None, environment: Mapping[
     for section, items, show in sections:
         if items:
             rendered[section] = {name: show(items[name]) for name in sorted(items)}
+    if document.extension.rehearse is not None:
+        rendered.setdefault(EXTENSION, {})["rehearse"] = _rehearsal(document.extension.rehearse)
     return rendered | document.extras
 
 
@@ -167,6 +170,17 @@ def _route(route: Route) -> dict[str, Any]:
     return values
 
 
+def _rehearsal(section: RehearsalSettings) -> dict[str, Any]:
+    rendered = {
+        "schedule": section.schedule,
+        "time_zone": section.time_zone,
+        "services": list(dict.fromkeys(section.services)),
+        "check": section.check,
+        "timeout": section.timeout_ns and duration_text(section.timeout_ns),
+    }
+    return {name: value for name, value in rendered.items() if value}
+
+
 def _backup(section: BackupSettings) -> dict[str, Any]:
     keep = {name: number for name in section.keep.__struct_fields__ if (number := getattr(section.keep, name))}
     rendered = {
@@ -174,6 +188,7 @@ def _backup(section: BackupSettings) -> dict[str, Any]:
         "schedule": section.schedule,
         "keep": keep,
         "before": section.before,
+        "before_update": section.before_update,
         "hold": "stop" if section.stops else "",
     }
     zone = {} if section.time_zone == "UTC" else {"time_zone": section.time_zone}

@@ -16,6 +16,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.spec.block_io import BlockIo
 from stackd.spec.canary import CanarySettings
+from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.run import RunSettings
 
 REPLICAS_MAX = 100_000
@@ -456,6 +457,8 @@ class BackupSettings(Record):
 
     `schedule` is a cron expression. `to` names the storage to back up to ("" if the cluster has only one). `before` is a
     command to run in a task before each backup. Without that command, tasks are paused briefly, or stopped if `stops` is set.
+    With `before_update`, a deployment that changes a user of the volumes waits for a backup. None is like False, but
+    leaves the base file's value in an override file.
     """
 
     schedule: str
@@ -464,6 +467,7 @@ class BackupSettings(Record):
     keep: Keep = Keep()
     before: str = ""
     stops: bool = False
+    before_update: Annotated[bool | None, since(7)] = None
 
 
 class ForwardAuth(Record):
@@ -552,6 +556,7 @@ class ServiceSettings(Record):
     """A volume that has no data in the cluster is restored from its backup before any task uses it."""
     project_node: Annotated[str, since(7)] = ""
     """The ID of the node on which `stackd apply` ran, if the service mounts folders of that host."""
+    rehearse: Annotated[RehearsalSettings | None, since(7)] = None
 
 
 class KeyEffect(enum.StrEnum):

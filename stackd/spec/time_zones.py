@@ -17,3 +17,5 @@ def check_time_zones(stacks: Iterable[StackSpec]) -> None:
             for settings in (service.settings.backup, service.settings.run):
                 if settings is not None:
                     load_time_zone(settings.time_zone)
+            if service.settings.rehearse is not None:
+                load_time_zone(service.settings.rehearse.time_zone or "UTC")

@@ -23,6 +23,7 @@ from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.read.resources import cpu_list
 from stackd.spec.read.runtime_options import cgroup_rule
+from stackd.spec.rehearsal import DEFAULT_TIMEOUT, TIMEOUT_RULE, is_valid_timeout
 from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
@@ -111,6 +112,10 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield from (InvalidValue(error.code, error.message) for error in route_errors(route))
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
+    if settings.rehearse is not None and settings.rehearse.schedule:
+        yield from _parse_errors(parse_schedule, settings.rehearse.schedule)
+    if settings.rehearse is not None and not is_valid_timeout(settings.rehearse.timeout_ns or DEFAULT_TIMEOUT):
+        yield InvalidValue(RANGE, TIMEOUT_RULE)
     for conflict in canary_conflicts(spec, settings.mode) if settings.canary is not None else ():
         yield InvalidValue("spec.canary.conflict", f"a canary is not possible: {conflict.reason}")
     if settings.run is not None and settings.mode not in JOB_MODES:

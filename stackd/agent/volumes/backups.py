@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.exec import ExecCommand
@@ -54,6 +54,13 @@ class ReportProgress(Protocol):
     def __call__(self, step: str, *, stops: bool = False) -> None: ...
 
 
+class _Download(NamedTuple):
+    """A snapshot that was restored ahead for the requests with this token."""
+
+    token: str
+    is_exchanged: bool = False
+
+
 class VolumeBackupRunner:
     """Runs backups and restores. Each volume has at most one operation at a time, even across manager sessions."""
 
@@ -63,6 +70,7 @@ class VolumeBackupRunner:
         self._paused_tasks = paused_tasks
         self._hostname = hostname
         self._busy: set[str] = set()
+        self._downloads: dict[str, _Download] = {}
 
     async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
         """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
@@ -169,6 +177,8 @@ class VolumeBackupRunner:
     async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> bool:
         """Restore a snapshot. Return True if it replaced existing content, which is then kept in the volume `order.into`."""
         with self._exclusive(order.into), self._exclusive(order.over) if order.over else nullcontext():
+            if (download := self._downloads.get(order.into)) is not None and download.token == order.token:
+                return await self._use_download(download, order, report)
             await self._check_target(order.into)
             holds_data = False
 
@@ -186,14 +196,24 @@ class VolumeBackupRunner:
                     await self._exchange(order.over, folder, report, keep)
                 else:
                     keep()
+                    self._downloads.update({order.into: _Download(order.token)} if order.token else {})
             finally:
                 if not holds_data:
                     await self._volumes.remove_volume(order.into)
             return holds_data and bool(order.over)
 
+    async def _use_download(self, download: _Download, order: Restore, report: ReportProgress) -> bool:
+        if order.over and not download.is_exchanged:
+            del self._downloads[order.into]  # after an interruption, its content is unknown
+            folder = await self._folder(order.into)
+            await self._exchange(order.over, folder, report, lambda: None)
+            self._downloads[order.into] = download._replace(is_exchanged=True)
+        return bool(order.over)
+
     async def remove_volume(self, name: str) -> None:
         """Delete a volume. Raises StackdError if it is being backed up or restored."""
         with self._exclusive(name):
+            self._downloads.pop(name, None)
             await self._volumes.remove_volume(name)
 
     async def _check_target(self, volume: str) -> None:

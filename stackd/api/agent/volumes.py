@@ -50,11 +50,15 @@ class BackUp(Record, tag="back-up"):
 class Restore(Record, tag="restore"):
     """Request to restore a snapshot into the new volume `into`, which must not exist yet. If `over` names a volume, the
     restored data then replaces that volume's content, and the old content moves to `into`.
+
+    Requests with the same `token` are steps of one restore. The agent skips what it has already done for them, so a download
+    can be made ahead, and a repeated request doesn't swap the content back.
     """
 
     snapshot: str
     into: str
     over: str = ""
+    token: str = ""
 
 
 class ExpireSnapshots(Record, tag="tidy"):

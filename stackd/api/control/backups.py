@@ -70,9 +70,9 @@ class SnapshotsRequest(Message, frozen=True, kw_only=True):
 
 
 class SnapshotView(View, frozen=True, kw_only=True):
-    """A snapshot of a volume. `node` is the node that had the volume at the time. `exempt` is manual or restored if no
-    retention policy deletes the snapshot. `history` is "own" for an earlier state of the volume's present data, and otherwise a
-    name that the snapshots of one other history share.
+    """A snapshot of a volume. `node` is the node that had the volume at the time. `exempt` is manual, restored or before-update
+    if no retention policy deletes the snapshot. `history` is "own" for an earlier state of the volume's present data, and
+    otherwise a name that the snapshots of one other history share.
     """
 
     id: str

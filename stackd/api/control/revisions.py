@@ -4,6 +4,7 @@ or roll back to one.
 
 from __future__ import annotations
 
+from stackd.api.restore_views import SavedVolumeView
 from stackd.api.rpc.method import Message, Unary, methods_in
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
@@ -53,6 +54,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     - `more_changes`: the number of changes that aren't listed.
     - `kept`: the cluster still stores everything that the revision deployed.
     - `back_from`: the commit from which a user rolled back to this revision.
+    - `snapshots`: the snapshots that were taken before it, as far as they are kept.
     - `left`: stacks that the revision changes, but that were waiting for an approval or a deploy window.
     """
 
@@ -77,6 +79,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     evidence: tuple[EvidenceView, ...] = ()
     newer: str = ""
     phases: tuple[PhaseView, ...] = ()
+    snapshots: tuple[SavedVolumeView, ...] = ()
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -17,6 +17,7 @@ from stackd.api.control.images import PUSHED_IMAGE_METHODS
 from stackd.api.control.ingress import INGRESS_METHODS
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
+from stackd.api.control.restores import RESTORE_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
 from stackd.api.control.runs import RUN_METHODS
 from stackd.api.control.scopes import (
@@ -543,5 +544,6 @@ METHODS = (
     *STATS_METHODS,
     *DASHBOARD_METHODS,
     *BACKUP_METHODS,
+    *RESTORE_METHODS,
     *SWARM_METHODS,
 )

@@ -42,4 +42,6 @@ def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> Rol
     if failed.source:
         summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
     hint = "run `stackd history` to see both revisions, then deploy a fixed version"
+    if failed.snapshots:
+        hint += f"; to undo its changes to the data too, run `stackd rollback {revert.id} --with-data`"
     return RolledBack("rollout.rolled_back", f"{summary}: {describe_result(failed)}", hint=hint)

@@ -23,6 +23,7 @@ from stackd.engine.admit.commands.backups import (
 from stackd.engine.admit.commands.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.certificates import put_certificates
+from stackd.engine.admit.commands.checkpoints import report_checkpoint, skip_checkpoint
 from stackd.engine.admit.commands.clock import report_clock
 from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
 from stackd.engine.admit.commands.cluster_file import (
@@ -34,6 +35,12 @@ from stackd.engine.admit.commands.cluster_file import (
 )
 from stackd.engine.admit.commands.content_updates import update_file
 from stackd.engine.admit.commands.data_reports import admit_data_report
+from stackd.engine.admit.commands.data_rollback import (
+    cancel_data_rollback,
+    deploy_without_tasks,
+    report_data_rollback,
+    start_data_rollback,
+)
 from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
 from stackd.engine.admit.commands.environment_keys import change_environment_key
@@ -46,6 +53,7 @@ from stackd.engine.admit.commands.objects import create_file, create_network, re
 from stackd.engine.admit.commands.one_offs import release_one_off, start_one_off, stop_attached
 from stackd.engine.admit.commands.promotion import report_candidate
 from stackd.engine.admit.commands.registries import report_tag_lookups, set_images, set_login
+from stackd.engine.admit.commands.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
 from stackd.engine.admit.commands.removal import remove_service, remove_stack
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
@@ -143,6 +151,16 @@ from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.restore_inputs import (
+    CancelDataRollback,
+    ReportCheckpoint,
+    ReportDataRollback,
+    ReportRehearsal,
+    SkipCheckpoint,
+    StartDataRollback,
+    StartRehearsal,
+    StopRehearsal,
+)
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
@@ -238,6 +256,22 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return record_restore(draft, dirty, given)
         case ResumeBackups():
             return resume_backups(draft, given)
+        case ReportCheckpoint():
+            return report_checkpoint(draft, dirty, given)
+        case SkipCheckpoint():
+            return skip_checkpoint(draft, dirty, given)
+        case StartDataRollback():
+            return start_data_rollback(draft, dirty, given)
+        case ReportDataRollback():
+            return report_data_rollback(draft, dirty, given)
+        case CancelDataRollback():
+            return cancel_data_rollback(draft, dirty, given)
+        case StartRehearsal():
+            return start_rehearsal(draft, given)
+        case ReportRehearsal():
+            return report_rehearsal(draft, dirty, given)
+        case StopRehearsal():
+            return stop_rehearsal(draft, dirty, given)
         case MoveVolumes():
             return move_volumes(draft, dirty, given)
         case RestartVolumeUsers():
@@ -247,7 +281,7 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case StageContent():
             return stage_content(draft, given)
         case DeployRevision():
-            return deploy_revision(draft, dirty, given)
+            return (deploy_without_tasks if given.data_rollback else deploy_revision)(draft, dirty, given)
         case RemoveStack():
             return remove_stack(draft, dirty, given)
         case ScaleService():

@@ -25,6 +25,7 @@ from stackd.engine.admit.data_inputs import (
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
+from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.environments import DeployEnvironment
@@ -88,6 +89,7 @@ class DeployRevision(Record):
     - `homes`: the nodes that already have the services' volume data.
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     - `environment`: None leaves the stacks in their environments, and previews as they are.
+    - `data_rollback`: the ID of the rollback with data that this deployment is a part of.
     - `all_stacks`: set by admission if it leaves unchanged stacks out of `stacks`. It has all names in their order, with the
       manifest digests of those left out and "" for the others.
     """
@@ -112,6 +114,7 @@ class DeployRevision(Record):
     environment: Annotated[DeployEnvironment | None, since(6)] = None
     all_stacks: dict[str, ManifestDigest] | None = None
     cluster: Annotated[ClusterChanges | None, since(7)] = None
+    data_rollback: Annotated[str, since(7)] = ""
 
     @property
     def stack_names(self) -> tuple[str, ...]:
@@ -789,6 +792,7 @@ Input = (
     | RemoveVolume
     | ReportVolumes
     | DataReport
+    | RestoreInput
     | SetBackupTarget
     | ReportBackup
     | RecordRestore
@@ -821,6 +825,9 @@ OBSERVATIONS = (
     ReportClusterRestore,
     ReportMissingVolume,
     ReportBackup,
+    ReportCheckpoint,
+    ReportDataRollback,
+    ReportRehearsal,
     JudgeCanary,
     ReportCandidate,
 )

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
+from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
@@ -69,7 +70,7 @@ def _allowed_time(view: View, service: Service) -> Duration:
 def _may_still_finish(view: View, awaited: Service) -> bool:
     """Return True if a service that another waits for has no result yet, or runs a program that is meant to end."""
     outcome = view.outcomes.get(awaited.id)
-    if outcome is None or outcome.state in UNFINISHED or is_finishing(awaited):
+    if outcome is None or outcome.state in UNFINISHED or is_finishing(awaited) or find_data_wait(view, awaited):
         return True
     is_meant_to_end = awaited.iteration or spec_of(view, awaited.spec).restart.condition is not RestartCondition.ANY
     return bool(is_meant_to_end and view.ledger.running.count(awaited.id))

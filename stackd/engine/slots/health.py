@@ -169,6 +169,8 @@ def _dependency_condition(view: View, service: Service) -> ServiceCondition | No
         return (
             ServiceCondition(PROGRESSING, ConditionKind.TURN, "update is about to start") if service.next is not None else None
         )
+    if (own := found[0]).service.id == service.id and not own.is_running_job:  # a snapshot or a restore
+        return ServiceCondition(FAILED if own.error else PROGRESSING, ConditionKind.TURN, own.why, own.error)
     roots = [one for one in found if not update_blockers(view, one.service)] or found
     for one in (one for one in roots if not one.is_running_job):
         condition = service_condition(view, one.service, set())  # a permanent failure is visible without scanning the slots

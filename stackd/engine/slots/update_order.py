@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.base.time import Instant
+from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
 from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
@@ -41,6 +42,8 @@ class UpdateBlocker(NamedTuple):
     is_running_job: bool = False
     progress: tuple[int, int] | None = None
     """The numbers of tasks that meet the condition, and that must."""
+    error: str = ""
+    """The failure of the snapshot or restore that a service waits for. `service` is then the waiting one."""
 
     @property
     def why(self) -> str:
@@ -64,12 +67,22 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         return list(_running_jobs(view, [service]))  # its dependencies hold up its tasks afterwards
     if service.next is not None:
         users = migrations_using(view, service, service.next.spec_version)
-        return [*_running_jobs(view, users), *_dependency_blockers(view, service)]
+        return [*_data_blockers(view, service), *_running_jobs(view, users), *_dependency_blockers(view, service)]
     if has_started(view, service):
         return []
     is_new = service.previous is None or bool(service.iteration)
     ordered = [one for one in _dependency_blockers(view, service) if is_new or one.service.iteration]
-    return [*_running_jobs(view, _removed_jobs(view, service)), *_removed_volume_users(view, service), *ordered]
+    return [
+        *_data_blockers(view, service),
+        *_running_jobs(view, _removed_jobs(view, service)),
+        *_removed_volume_users(view, service),
+        *ordered,
+    ]
+
+
+def _data_blockers(view: View, service: Service) -> Iterator[UpdateBlocker]:
+    if (wait := find_data_wait(view, service)) is not None:
+        yield UpdateBlocker(service, wait.condition, error=wait.error)
 
 
 def _running_jobs(view: View, jobs: Iterable[Service]) -> Iterator[UpdateBlocker]:

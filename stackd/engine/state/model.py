@@ -19,6 +19,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
+from stackd.engine.state.data_operations import DataRollback, Rehearsal, StackData
 from stackd.engine.state.declaration import Declaration
 from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.environments import Preview
@@ -163,6 +164,8 @@ class Cluster(Record, tag="cluster"):
     environment_keys: Annotated[tuple[EnvironmentKey, ...], since(7)] = ()
     declaration: Annotated[Declaration, since(7)] = Declaration()
     time_jumps: Annotated[tuple[TimeJump, ...], since(7)] = ()
+    data_rollback: Annotated[DataRollback | None, since(7)] = None
+    rehearsal: Annotated[Rehearsal | None, since(7)] = None
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -210,6 +213,7 @@ class Stack(Record, tag="stack"):
     suffix: Annotated[str, since(6)] = ""
     stop: Annotated[Stop | None, since(7)] = None
     """Set while the whole stack is stopped. New services inherit it."""
+    data: Annotated[StackData, since(7)] = StackData()
 
     @property
     def key(self) -> str:

@@ -29,6 +29,7 @@ from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.apply import AcceptUploads, DeployHandlers, refuse_uploads
+from stackd.manager.deploy.data_rollback import DataRollbackHandlers
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
 from stackd.manager.deploy.sops_keys import SopsKeyHandlers
@@ -37,6 +38,7 @@ from stackd.manager.images.registry_logins import RegistryHandlers
 from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
+from stackd.manager.rehearsal.handlers import RehearsalHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
 from stackd.manager.sources.handlers import SourceHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
@@ -89,6 +91,7 @@ class Control(DaemonHandlers):
         surveyor = TargetSurveyor(writer, backups)
         status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
         execs = ExecHandlers(view, execute, session_of)
+        revisions = RevisionHandlers(writer, have_contents)
         self.handlers = handlers_of(
             self,
             status,
@@ -98,7 +101,9 @@ class Control(DaemonHandlers):
             LogHandlers(writer, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
             DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads),
-            RevisionHandlers(writer, have_contents),
+            revisions,
+            DataRollbackHandlers(writer, revisions, backups),
+            RehearsalHandlers(writer),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.check_digest),

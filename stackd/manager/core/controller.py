@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 from stackd.base.errors import StackdError
@@ -121,6 +121,14 @@ class Controller:
         if key not in self.jobs:
             self.jobs[key] = self._group.create_task(run_job(), name=f"{self.name} {key}")
             self.jobs[key].add_done_callback(lambda _: self.jobs.pop(key))
+
+    def keep_jobs(self, wanted: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
+        """Start the `wanted` jobs that aren't running, and cancel all others."""
+        for key, task in self.jobs.items():
+            if key not in wanted and not task.cancelling():
+                task.cancel()
+        for key, job in wanted.items():
+            self.start_job(key, job)
 
     async def _attempt(self, work: Callable[[], Awaitable[None]], action: str) -> bool:
         """Run `work` and return True if it succeeded. Log and count any exception."""

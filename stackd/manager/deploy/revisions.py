@@ -90,10 +90,15 @@ class RevisionHandlers:
 
     @handles(PREVIEW_ROLLBACK)
     async def preview_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackPreview:
-        """Return what `roll_back` would change, by running it on a copy of the state. Raises its refusals."""
+        return self.preview(request)
+
+    def preview(self, request: RollbackRevisionRequest, with_data: Collection[str] = ()) -> RollbackPreview:
+        """Return what `roll_back` would change, by running it on a copy of the state. Raises its refusals. The stacks in
+        `with_data` also get their data back.
+        """
         view = self._view
-        target, manifests, gone = rollback = _plan_rollback(view, request)
-        trial = forecast(self._writer.store.fork(), (_rollback_command(view, rollback),), view.now, ahead=False)
+        target, manifests, gone = rollback = plan_rollback(view, request)
+        trial = forecast(self._writer.store.fork(), (rollback_command(view, rollback),), view.now, ahead=False)
         accepted(trial.replies[0])
         later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
         later = [row for row in later if not row.back_from and not manifests.keys().isdisjoint(row.stacks)]
@@ -103,7 +108,7 @@ class RevisionHandlers:
             latest=_latest_id(view, target.source),
             changes=tuple(_rollback_changes(view, trial.view, (*manifests, *gone))),
             skipped=tuple(revision_view(view, row) for row in later),
-            warnings=tuple(_rollback_warnings(view, trial.view, rollback)),
+            warnings=tuple(_rollback_warnings(view, trial.view, rollback, with_data)),
         )
 
     @handles(ROLLBACK_REVISION)
@@ -114,7 +119,7 @@ class RevisionHandlers:
         removed, or Unavailable if the repository files that it mounts are gone.
         """
         view = self._view
-        target, manifests, gone = rollback = _plan_rollback(view, request)
+        target, manifests, gone = rollback = plan_rollback(view, request)
         services = tuple(
             view.full_service_name(stack.name, service.name)
             for stack in manifests.values()
@@ -124,9 +129,8 @@ class RevisionHandlers:
         kept = {view.full_service_name(stack.name, service.name) for stack in manifests.values() for service in stack.services}
         leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
         left = _current_commit(view, target.source)
-        command = msgspec.structs.replace(_rollback_command(view, rollback), principal=caller.principal, role=caller.role)
-        specs = (view.specs.get(service.spec) for stack in manifests.values() for service in stack.services)
-        await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
+        command = msgspec.structs.replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
+        await self.fetch_contents(rollback)
         reply = accepted(await self._writer.submit(command))
         revision = self._view.revisions.get(reply.revision) or target
         return RollbackRevisionResponse(
@@ -138,12 +142,17 @@ class RevisionHandlers:
             gone=tuple(sorted(leaving)),
         )
 
+    async def fetch_contents(self, rollback: Rollback) -> None:
+        """Wait until this manager has the repository files that a rollback's services mount."""
+        specs = (self._view.specs.get(service.spec) for stack in rollback.manifests.values() for service in stack.services)
+        await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
+
     def _submission(self, name: str) -> int:
         service = self._view.service_named(name)
         return service.submitted.spec_version if service is not None else 0
 
 
-class _Rollback(NamedTuple):
+class Rollback(NamedTuple):
     """The deployment that a rollback returns to, its stack definitions by name, and the current stacks that it lacks."""
 
     target: Revision
@@ -151,7 +160,7 @@ class _Rollback(NamedTuple):
     gone: tuple[str, ...]
 
 
-def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
+def plan_rollback(view: View, request: RollbackRevisionRequest) -> Rollback:
     """Find the deployment to roll back to. Raises NotFound, or Refused if the rollback cannot proceed as requested."""
     name, source = request.revision, request.source
     target = find_revision(view, name, source) if name else _last_good(view, source)
@@ -186,7 +195,7 @@ def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
             f"rolling back to {target.label[:12]} would remove {len(gone)} of {len(owned)} running stacks: {', '.join(gone)}"
         )
         raise Refused("revision.prune", message, hint="pass --approve-prune to remove them (volumes are kept)")
-    return _Rollback(target, manifests, gone)
+    return Rollback(target, manifests, gone)
 
 
 def _latest_id(view: View, source: str) -> str:
@@ -195,7 +204,7 @@ def _latest_id(view: View, source: str) -> str:
     return latest.id if latest is not None else ""
 
 
-def _rollback_command(view: View, rollback: _Rollback) -> DeployRevision:
+def rollback_command(view: View, rollback: Rollback) -> DeployRevision:
     target, left = rollback.target, _current_commit(view, rollback.target.source)
     return DeployRevision(
         label=target.label,
@@ -230,7 +239,7 @@ def _is_not_run(before: Service, after: Service) -> bool:
     return after.next.skips_run if after.next else after.current_skip is not None or after.iteration == before.iteration
 
 
-def _rollback_warnings(view: View, after: View, rollback: _Rollback) -> Iterator[str]:
+def _rollback_warnings(view: View, after: View, rollback: Rollback, with_data: Collection[str]) -> Iterator[str]:
     """Yield warnings about a rollback: a target revision that never converged, volumes that would be left unused, and jobs
     whose effects are not undone.
     """
@@ -246,7 +255,7 @@ def _rollback_warnings(view: View, after: View, rollback: _Rollback) -> Iterator
             service = view.service_named(f"{stack.name}_{one.name}")
             if service is None or (later := after.service_named(service.name)) is None:
                 continue
-            if _is_not_run(service, later) and not has_definition(view, service, one):
+            if stack.name not in with_data and _is_not_run(service, later) and not has_definition(view, service, one):
                 yield f"the job {service.name} is not run again, and the effects of its newer version are not undone"
     for job in (row for stack in (*manifests, *gone) for row in after.services_of_stack(stack) if is_finishing(row)):
         yield f"the job {job.name} is still running, and its change waits until that attempt has ended"

@@ -20,12 +20,14 @@ from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, Warning
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
-from stackd.engine.admit.inputs import Rejected
+from stackd.engine.admit.inputs import Rejected, StageContent
+from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
+from stackd.engine.state.view import View
 from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.environment_claims import overlaps
 from stackd.gitops.runner import DeployResult, select_stacks
@@ -33,6 +35,7 @@ from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
 from stackd.gitops.sync import SyncDecision
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
@@ -126,6 +129,29 @@ class SourcePlanner:
             with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
         )
         return replace(plan, outline=tuple(outline(plan)))
+
+    async def state_after(self, name: str, ref: str, stack: str) -> tuple[View, str]:
+        """Return a copy of the state in which a source has deployed the merge of `ref`, and that commit. Raises StackdError if
+        it would be refused, or wouldn't deploy `stack`.
+        """
+        if (source := self._writer.view.sources.get(name)) is None:
+            raise NotFound("source.not_found", f"no source deploys {stack}")
+        snapshot = (await self.previews.read(source, ref)).snapshot
+        if snapshot.problems:
+            raise SpecErrors(snapshot.problems)
+        async with self._lock:
+            decision, snapshot = await select_stacks(name, snapshot, self._deployer, approve_prune=False)
+            if all(one.spec.name != stack for one in snapshot.stacks):
+                raise Refused("plan.refused", f"{ref} would not deploy {stack}; run `stackd plan --source {name} --ref {ref}`")
+            drafted = await self._deployer.draft(name, snapshot, decision.prune, self._writer.view.now)
+        if isinstance(drafted, DeployResult):
+            assert isinstance(drafted.reply, Rejected)
+            raise Refused("plan.refused", drafted.reply.message)
+        copy = approved_copy(self._writer.store, name, snapshot.label)
+        inputs = (StageContent(specs=drafted.prepared.specs, blobs=drafted.prepared.blobs), drafted.command)
+        trial = await self._off_loop(lambda: forecast(copy, inputs, copy.view.now, ahead=False))
+        accepted(trial.replies[-1])
+        return trial.view, snapshot.label
 
     async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
         """Format the plan of `snapshot` without the values that aren't known to be in the repository."""

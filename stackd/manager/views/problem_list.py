@@ -16,6 +16,7 @@ from stackd.base.time import Instant
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.stack_data import is_rehearsal_copy
 from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
@@ -38,6 +39,7 @@ from stackd.manager.views.problems import (
     source_problems,
     stack_problems,
 )
+from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.users import user_problems
 
@@ -60,6 +62,7 @@ FINDERS = (
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
     Finder("backups", backup_problems),
+    Finder("drills", drill_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("users", lambda view, _now: user_problems(view)),
     Finder("the cluster file", lambda view, _now: cluster_file_problems(view)),
@@ -85,7 +88,8 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
         *(one for stack in stacks if stack.warnings for one in stack_problems(stack)),
         *show.fault_problems(services),
     )
-    return by_urgency(_with_source(view, one) for one in found)
+    # Problems are posted with log lines, and those of a rehearsal may quote data.
+    return by_urgency(_with_source(view, one) for one in found if not is_rehearsal_copy(view, one.stack))
 
 
 def current_problems(show: ContainedViews, troubles: Troubles) -> tuple[ProblemView, ...]:
@@ -106,5 +110,11 @@ def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> Prob
     own = [row for row in revisions_of(view, source.name) if row.label == source.hold.commit]
     if not own or own[-1].state not in FAILURES:
         return problem
+    if snapshots_before(view, own[-1]):
+        hint = f"to undo its changes to the data too, run `stackd rollback --source {source.name} --with-data`"
+        was_undone = (
+            view.cluster and (last := view.cluster.data_rollback) and last.started_at > own[-1].created_at and not last.error
+        )
+        problem = problem if was_undone else msgspec.structs.replace(problem, next=f"{problem.next}; {hint}")
     lines = tuple(line for one in own[-1].evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
     return msgspec.structs.replace(problem, why=f"{problem.why}. The cause: {own[-1].message}", evidence=lines)

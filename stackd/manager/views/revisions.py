@@ -15,6 +15,7 @@ from stackd.engine.state.model import Revision
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.restores import snapshots_before
 
 
 def history(
@@ -102,6 +103,7 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         more_changes=revision.unlisted,
         kept=bool(revision.manifests),
         back_from=revision.back_from,
+        snapshots=snapshots_before(view, revision),
         approved_by=revision.approved_by,
         left=revision.left,
         phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),

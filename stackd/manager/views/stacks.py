@@ -20,6 +20,7 @@ from stackd.manager.core.status_summary import worst_health
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.problems import rollback_cause
 from stackd.manager.views.promotion import promotion_view
+from stackd.manager.views.restores import rehearsal_view
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
@@ -61,6 +62,7 @@ def stack_view(
         warnings=warnings_of(view, stack.name, alone=alone),
         environment=stack.environment,
         preview=preview_view(view, stack),
+        rehearsals=tuple(rehearsal_view(view, one) for one in (stack.data.drill, stack.data.trial) if one is not None),
     )
 
 

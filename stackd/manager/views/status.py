@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from stackd.api.views import EventView, StatusView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Event
+from stackd.engine.state.stack_data import is_rehearsal_copy
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
@@ -49,7 +50,9 @@ def status_view(
     names = show.part("the host names", lambda: name_views(view, show.activity, show.now, overview.services))
     backups = show.part("the backups", lambda: backup_views(view))
     problems = list_problems(show, overview, sources)
-    summary = summarize_status(stacks, sources, problems, held_back)
+    summary = summarize_status(
+        tuple(one for one in stacks if not is_rehearsal_copy(view, one.name)), sources, problems, held_back
+    )
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,

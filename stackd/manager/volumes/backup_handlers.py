@@ -18,7 +18,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.rpc.scope import Targets
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
+from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.commands.volumes import task_using
@@ -28,6 +28,7 @@ from stackd.engine.state.data_history import (
     undecided_volumes,
 )
 from stackd.engine.state.limited_access import LimitedAccess
+from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
@@ -36,6 +37,7 @@ from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
 from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, target_warnings
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.checkpoints import checkpoint_snapshots
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import latest_snapshot, own_snapshots
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
@@ -171,6 +173,8 @@ class BackupHandlers:
         own = {one.id for copy in copies for one in own_snapshots(self._view, copy, found)}
         if request.node and copies:
             found = [one for one in found if one.id in own or one.label == label]
+        exempt = dict.fromkeys(checkpoint_snapshots(self._view, target.name), BEFORE_UPDATE_TAG)
+        exempt |= dict.fromkeys(target.restored, "restored")
         return backups.Snapshots(
             items=tuple(
                 backups.SnapshotView(
@@ -179,7 +183,7 @@ class BackupHandlers:
                     target=target.name,
                     at=rfc3339(one.at),
                     node=one.node,
-                    exempt="restored" if one.id in target.restored else "manual" if MANUAL_TAG in one.tags else "",
+                    exempt=exempt.get(one.id, "manual" if MANUAL_TAG in one.tags else ""),
                     history="own" if one.id in own else f"{one.cluster[:6]}-{one.lineage[:6]}" if one.cluster else "unknown",
                 )
                 for one in found
@@ -261,7 +265,7 @@ class BackupHandlers:
 
         Earlier releases recorded no dump, so a scheduled snapshot without that tag is judged by the service's current settings.
         """
-        if snapshot.dump is not None or MANUAL_TAG in snapshot.tags or copy is None:
+        if snapshot.dump is not None or {MANUAL_TAG, BEFORE_UPDATE_TAG}.intersection(snapshot.tags) or copy is None:
             return snapshot.dump
         settings = settings_of(self._view, copy)
         return dump_of(self._view, copy, settings.before) if settings is not None and settings.before else None
@@ -290,6 +294,8 @@ class BackupHandlers:
             )
         if not copies:
             raise NotFound("volume.unknown", f'no volume named "{name}"', hint="run `stackd volume ls` to list volumes")
+        if (rehearsal := latest_rehearsal(self._view)) is not None and rehearsal.owns(name):
+            raise Refused("rehearsal.isolated", f"{name} belongs to a rehearsal, which writes to no backup target")
         if len(copies) > 1:
             where = ", ".join(copy.hostname for copy in copies)
             raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")

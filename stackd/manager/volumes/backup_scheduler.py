@@ -26,6 +26,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, pause_of, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.checkpoints import needed_snapshots
 from stackd.manager.volumes.histories import history_of
 from stackd.manager.volumes.surveys import TargetSurveyor
 
@@ -158,11 +159,12 @@ class VolumeBackupScheduler:
             return
         status = view.node_statuses.get(copy.node_id)
         features = status.description.features if status is not None else ()
-        if (target.restored and EXEMPT_FEATURE not in features) or (len(own) < len(found) and LEVEL_7_SPECS not in features):
+        exempt = (*target.restored, *needed_snapshots(view, target.name))
+        if (exempt and EXEMPT_FEATURE not in features) or (len(own) < len(found) and LEVEL_7_SPECS not in features):
             log.warning("keeping all snapshots until the node is upgraded: volume=%s node=%s", copy.name, copy.hostname)
             return
         only = tuple(one.id for one in own)
-        await operations.result(repository, msgspec.structs.replace(work, exempt=target.restored, only=only))
+        await operations.result(repository, msgspec.structs.replace(work, exempt=exempt, only=only))
 
 
 def _week(at: Instant) -> tuple[int, int]:

@@ -5,7 +5,7 @@ The credentials of a backup target (a restic repository) are decrypted here and 
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing
 from itertools import chain, count
 from typing import Protocol
@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
+from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.volumes import task_using
@@ -26,6 +26,7 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.data_identity import (
     Candidacy,
 )
+from stackd.engine.state.data_operations import ReturningVolume
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupTarget, Principal
 from stackd.engine.state.view import View
@@ -133,6 +134,7 @@ class VolumeBackups:
         before: str = "",
         stops: bool = False,
         manual: bool = False,
+        is_checkpoint: bool = False,
     ) -> AsyncGenerator[str | VolumeBackup]:
         """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored.
 
@@ -151,7 +153,7 @@ class VolumeBackups:
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
-            tags=(*tags, *snapshot_tags(self._view, copy)),
+            tags=(*tags, *([BEFORE_UPDATE_TAG] if is_checkpoint else ()), *snapshot_tags(self._view, copy)),
         )
         try:
             made: BackupResult | None = None
@@ -221,21 +223,50 @@ class VolumeBackups:
             await self._move_affinity(name, node_id, principal)
         yield kept
 
+    async def download(self, volume: ReturningVolume, token: str) -> str:
+        """Restore a snapshot into a new volume, for a later `exchange` with the same token. Return that volume's name."""
+        saved = volume.saved
+        names, repository = (
+            names_for_replaced_data(self._view, saved.name, saved.snapshot),
+            self.unseal(self.target(saved.target)),
+        )
+        while True:
+            operation = Restore(snapshot=saved.snapshot, into=next(names), token=token)
+            try:
+                await self.operations(volume.node_id).result(repository, operation)
+                return operation.into
+            except StackdError as error:
+                if error.code != _NAME_TAKEN:
+                    raise
+
+    async def exchange(self, volume: ReturningVolume, token: str, principal: Principal) -> str:
+        """Swap a downloaded snapshot with a volume's content, and return the name of the volume that keeps that content. A node
+        that has restarted since downloads the snapshot again, under another name.
+        """
+        saved, into, target = volume.saved, volume.kept[0], self.target(volume.saved.target)
+        backup = VolumeBackup(target=saved.target, at=saved.at, snapshot=saved.snapshot)
+        record = RecordRestore(name=saved.name, node=volume.node_id, backup=backup, principal=principal, lineage=saved.lineage)
+        first = Restore(snapshot=saved.snapshot, into=into, over=saved.name, token=token)
+        async with aclosing(self.run_restore(record, target, replaces=True, first=first)) as reports:
+            async for report, name in reports:
+                await self._stop_users(report, saved.name, volume.node_id, "its volume is being restored", principal)
+                into = name
+        return into
+
     async def run_restore(
-        self, record: RecordRestore, target: BackupTarget, *, replaces: bool
+        self, record: RecordRestore, target: BackupTarget, *, replaces: bool, first: Restore | None = None
     ) -> AsyncGenerator[tuple[VolumeReport, str]]:
         """Restore a backup snapshot on a node and record that in the cluster state. Yield each progress report with the name of
         the volume that is being written.
 
         With `replaces`, that is an auxiliary volume, whose content then replaces that of the volume `record.name`. If its name
         is taken on the node, it is left over from an earlier restore and may be the only copy of its data, so it is added to
-        the volume list and another name is tried.
+        the volume list and another name is tried. `first` replaces the first attempt.
         """
         while True:
-            into = (
-                unused_name(self._view, f"{record.name}.before-{short_id(record.backup.snapshot)}") if replaces else record.name
-            )
-            operation = Restore(snapshot=record.backup.snapshot, into=into, over=record.name if replaces else "")
+            into = next(names_for_replaced_data(self._view, record.name, record.backup.snapshot)) if replaces else record.name
+            operation = first or Restore(snapshot=record.backup.snapshot, into=into, over=record.name if replaces else "")
+            into, first = operation.into, None
             try:
                 async with aclosing(self._attempt_restore(record, target, operation)) as reports:
                     async for report in reports:
@@ -301,10 +332,15 @@ def check_undisputed(view: View, copy: Volume, action: str) -> None:
         raise Refused("volume.disputed", f"cannot {action} {copy.name}: {describe_dispute(disputed)}", hint=hint)
 
 
-def unused_name(view: View, name: str) -> str:
-    """Return `name`, with a numeric suffix if a volume of that name exists."""
-    names = chain((name,), (f"{name}-{number}" for number in count(2)))
-    return next(one for one in names if not view.copies_of(one))
+def names_for_replaced_data(view: View, volume: str, snapshot: str) -> Iterator[str]:
+    """Yield unused names for the volume that keeps the content which a snapshot replaces."""
+    name = f"{volume}.before-{short_id(snapshot)}"
+    return (one for one in chain((name,), (f"{name}-{number}" for number in count(2))) if not view.copies_of(one))
+
+
+def is_transient(error: StackdError) -> bool:
+    """Return True if a backup or restore has failed only because its node was reconnecting, or something else had its turn."""
+    return isinstance(error, Unavailable) or error.code in ("backup.volume.busy", "backup.repository.locked", "volume.rollout")
 
 
 def snapshot_label(view: View, copy: Volume) -> str:

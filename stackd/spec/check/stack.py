@@ -9,6 +9,7 @@ from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
 from stackd.spec.check.jobs import check_jobs
 from stackd.spec.check.ports import check_ports
+from stackd.spec.check.rehearsal import check_rehearsal
 from stackd.spec.check.routes import check_routes
 from stackd.spec.check.service import check_service
 from stackd.spec.check.template import check_template
@@ -32,6 +33,7 @@ def check(document: StackDocument, stack: str, problems: PathProblems) -> None:
     check_text_numbers(document, problems)
     check_dependencies(document, problems)
     check_jobs(document, problems)
+    check_rehearsal(document, problems)
     sections: tuple[tuple[str, Mapping[str, Named]], ...] = (
         ("networks", document.networks),
         ("configs", document.configs),

@@ -33,6 +33,7 @@ def read_backup(value: Value) -> BackupSettings | None:
         keep=fields.read("keep", _keep, Keep()),
         before=before,
         stops=stops,
+        before_update=fields.read("before_update", Value.boolean, None),
     )
 
 

@@ -16,6 +16,7 @@ from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
 from stackd.spec.read.canary import read_canary
+from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.read.value import Fields, Value
@@ -28,7 +29,12 @@ def read_stack_extension(value: Value) -> Extension:
     """Read the top-level `x-stackd` section, which sets defaults for all services."""
     fields = value.fields(keys.STACK_EXTENSION)
     env_file = fields.read("env_file", lambda field: field.choice((DOCKER_FORMAT, COMPOSE_FORMAT)), "")
-    return replace(_common(fields), env_file=env_file, dialect=fields.read("dialect", lambda field: field.choice(DIALECTS), ""))
+    return replace(
+        _common(fields),
+        env_file=env_file,
+        rehearse=fields.read("rehearse", read_rehearsal, None),
+        dialect=fields.read("dialect", lambda field: field.choice(DIALECTS), ""),
+    )
 
 
 def read_service_extension(value: Value) -> Extension:

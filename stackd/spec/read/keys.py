@@ -140,7 +140,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence pin_image drain drain_time docker_socket dialect env_file volumes",
+    "executor fence pin_image drain drain_time docker_socket dialect env_file rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -177,7 +177,9 @@ VOLUMES_EXTENSION = _keys("when_lost when_missing")
 
 RUN = _keys("schedule time_zone timeout")
 
-BACKUP = _keys("to schedule time_zone keep before hold")
+BACKUP = _keys("to schedule time_zone keep before hold before_update")
+
+REHEARSE = _keys("schedule time_zone services check timeout")
 
 BACKUP_KEEP = _keys("last daily weekly monthly")
 

@@ -96,7 +96,7 @@ secrets:
 
 FURTHER_KEYS = """\
 name: shop
-x-stackd: {executor: docker, fence: true}
+x-stackd: {rehearse: {schedule: "@weekly", time_zone: UTC, services: [web], timeout: 1h}, executor: docker, fence: true}
 services:
   web:
     image: nginx
@@ -153,7 +153,8 @@ services:
       drain: start-first
       executor: process
       update: {progress_deadline: 1h}
-      backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause}
+      backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,
+        before_update: true}
       route: 'shop.example.com:8080'
   db:
     extends: {service: base}

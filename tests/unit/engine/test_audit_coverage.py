@@ -8,16 +8,17 @@ from typing import Any, get_args
 import pytest
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.admit import inputs, run_inputs
+from stackd.engine.admit import inputs, restore_inputs, run_inputs
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Source, SpecRow
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupTarget, FileKey, Owner, PushedImage, Role, SealedLogin, SourceKind, UserRole
 from stackd.spec.digest import spec_digest
 from stackd.spec.run import RunSettings
-from stackd.spec.stack import ExternalKind, ServiceMode
+from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
 from tests.support.builders.engine import START, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
 from tests.unit.engine.test_backup_records import a_database
@@ -105,6 +106,19 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.DeployRevision, {"label": "one", "source": "", "stacks": (blog,)}
 
 
+def _restore_commands(cluster: ToyCluster, node: NodeId) -> Iterator[Command]:
+    yield restore_inputs.StartRehearsal, {"stack": "shop"}
+    yield restore_inputs.StopRehearsal, {"stack": "shop"}
+    volume = ReturningVolume(
+        saved=SavedVolume(name="shop_data", lineage="", target="b", snapshot="5f3a", at=START), node_id=node
+    )
+    yield restore_inputs.StartDataRollback, {"target": "", "stacks": ("shop",), "volumes": (volume,)}
+    yield restore_inputs.CancelDataRollback, {}
+    cluster.run(a_database("v2"), ServiceSettings(backup=BackupSettings(schedule="@daily", before_update=True)))
+    yield restore_inputs.SkipCheckpoint, {"stack": "shop"}
+    cluster.settle()
+
+
 def _volume_commands(cluster: ToyCluster) -> Iterator[Command]:
     cluster.run(a_database())
     cluster.settle()
@@ -112,6 +126,7 @@ def _volume_commands(cluster: ToyCluster) -> Iterator[Command]:
     other = "node1" if node != "node1" else "node2"
     copy, backup = {"name": "shop_data", "node": node}, VolumeBackup(target="b", snapshot="5f3a")
     yield inputs.ReportBackup, {**copy, "backup": backup}
+    yield from _restore_commands(cluster, node)
     yield inputs.RecordRestore, {**copy, "backup": backup}
     yield inputs.ResumeBackups, {"name": "shop_data"}
     yield inputs.RestartVolumeUsers, {**copy, "reason": "restored"}

@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
+from stackd.api.control.restores import PREVIEW_DATA_ROLLBACK
 from stackd.api.control.revisions import (
     DIFF,
     PREVIEW_ROLLBACK,
@@ -24,6 +25,7 @@ from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRe
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
+from stackd.cli.commands.sources.data_rollback import cancel_rollback, describe_returning_data, roll_back_with_data
 from stackd.cli.commands.sources.history import change_line
 from stackd.cli.commands.stacks.source_plan import waiting_source
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
@@ -86,12 +88,15 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
         "stackd rollback",
         "stackd rollback --dry-run",
         "stackd rollback 8c0d2e1f",
+        "stackd rollback --with-data",
         "stackd rollback --source shop --yes --detach",
     )
 )
 @click.argument("revision", default="")
 @click.option("--source", default="", metavar="NAME", help="Git source to roll back; required if there are several.")
 @click.option("--approve-prune", is_flag=True, help="Proceed even if the rollback removes most of the current stacks.")
+@click.option("--with-data", is_flag=True, help="Also restore the snapshots that `backup.before_update` took. Needs an admin.")
+@click.option("--cancel", is_flag=True, help="End a rollback with data that is in progress.")
 @click.option("--dry-run", is_flag=True, help="Only show what the rollback would change.")
 @yes_option
 @wait_options
@@ -103,6 +108,8 @@ def rollback(
     revision: str,
     source: str,
     approve_prune: bool,
+    with_data: bool,
+    cancel: bool,
     dry_run: bool,
     yes: bool,
     detach: bool,
@@ -112,10 +119,21 @@ def rollback(
 
     REVISION is a commit hash or prefix from `stackd history`; the default is the last revision before the current one whose
     services all ran. The changes are shown first, and on a terminal you are asked to confirm them. The git source stays at that
-    revision until it has a newer commit, or until `stackd source resume`. Volumes are not changed.
+    revision until it has a newer commit, or until `stackd source resume`. Only --with-data changes volumes.
     """
     request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
+    if cancel and (dry_run or request != RollbackRevisionRequest()):
+        raise click.UsageError("--cancel cannot be combined with a revision, --source, --approve-prune or --dry-run")
     with invocation.daemon() as daemon, _hinting_at_owner(daemon, revision):
+        if cancel:
+            cancel_rollback(daemon, invocation)
+            return
+        if with_data:
+            request = _previewed_with_data(daemon, invocation, request, dry_run=dry_run)
+            if not dry_run:
+                confirm(invocation, "Stop the services that use the data, and roll back?", yes=yes)
+                roll_back_with_data(daemon, invocation, request, None if detach else timeout)
+            return
         if dry_run:
             preview = daemon.call(PREVIEW_ROLLBACK, request)
             click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(preview))
@@ -180,6 +198,16 @@ def _confirmed(
     confirm(invocation, f"Roll back to {preview.target.commit[:_REVISION]}?", yes=yes)
     latest = preview.latest if will_ask(invocation, yes=yes) else ""
     return msgspec.structs.replace(request, revision=preview.target.id, latest=latest)
+
+
+def _previewed_with_data(
+    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest, *, dry_run: bool
+) -> RollbackRevisionRequest:
+    """Show what a rollback with data will change, and return the request for exactly that."""
+    preview = daemon.call(PREVIEW_DATA_ROLLBACK, request)
+    text = f"{_format_preview(preview.rollback)}\n{describe_returning_data(preview, invocation.now())}"
+    click.echo(document("DataRollbackPreview", preview) if dry_run and invocation.as_json else text, err=not dry_run)
+    return msgspec.structs.replace(request, revision=preview.rollback.target.id, latest=preview.rollback.latest)
 
 
 def _format_preview(preview: RollbackPreview) -> str:

@@ -22,6 +22,7 @@ from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks, problem_lines
+from stackd.cli.render.rehearsals import drill_lines
 from stackd.cli.render.sources import skipped_files, source_row
 from stackd.cli.targets import Resolver, Target, complete_target, hint_with, source_of
 from stackd.cli.wait.commit import describe_commit, sync_commit
@@ -212,6 +213,7 @@ def _summary_lines(status: StatusView, now: Instant) -> str:
             f"Health     {status.health}",
             f"Converged  {yes_no(status.converged)}",
             *([f"Backups    {_backups(status.backups, now)}"] if status.backups else []),
+            *drill_lines(status.stacks, now),
         )
     )
 

@@ -16,6 +16,7 @@ from stackd.api.control.backups import (
     ResumeBackupsRequest,
     TargetRequest,
 )
+from stackd.api.control.restores import SKIP_BACKUP, StackRequest
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import KEY, KEY_ID, PASSWORD, Repository
 from stackd.base.records import pairs
@@ -54,6 +55,20 @@ def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
         for name in volumes:
             daemon.call(RESUME_BACKUPS, ResumeBackupsRequest(volume=name))
             report(name)
+
+
+@backup.command(epilog=example("stackd backup skip shop"))
+@click.argument("stack")
+@host_option
+@pass_invocation
+def skip(invocation: Invocation, stack: str) -> None:
+    """Let a stack's update proceed without the backup that it waits for.
+
+    That update can't be undone with `stackd rollback --with-data`. The audit log records who skipped the backup.
+    """
+    with invocation.daemon() as daemon:
+        daemon.call(SKIP_BACKUP, StackRequest(name=stack))
+    click.echo(stack)
 
 
 @backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))

@@ -16,6 +16,7 @@ import msgspec
 from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.commands.changes import ChangeCollector
+from stackd.engine.admit.commands.checkpoints import CheckpointRequest
 from stackd.engine.admit.commands.content_updates import update_content_users
 from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
 from stackd.engine.admit.commands.job_versions import completed_spec, decide_run, was_left_by_rollback
@@ -48,6 +49,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
+from stackd.engine.state.stack_data import record_drill_schedule, stack_data
 from stackd.engine.state.values import SYSTEM, NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
@@ -239,6 +241,7 @@ class _Deployment:
         self.protected: set[ServiceId] = set()
         """The jobs that must not be interrupted. They are found first, because the deployment may change what awaits them."""
         self.touched = False
+        self._checkpoint: CheckpointRequest
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
@@ -265,6 +268,9 @@ class _Deployment:
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
         self._protect_jobs(manifest.name)
+        self._checkpoint = CheckpointRequest(
+            draft, manifest, is_rollback=bool(self._given.back_from or self._given.data_rollback)
+        )
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         is_deferred = manifest.name in self._given.left
@@ -286,6 +292,8 @@ class _Deployment:
             wrote = True
         wrote = self._objects.drop_unlisted(manifest) or wrote
         self._put_stack_row(manifest, wrote)
+        self._checkpoint.store(self._dirty, self.revision_id)
+        record_drill_schedule(draft, manifest.name)
 
     def _protect_jobs(self, stack: str) -> None:
         self.protected.update(row.id for row in self._draft.services_of_stack(stack) if is_protected(self._draft, row))
@@ -395,6 +403,7 @@ class _Deployment:
                 preview=preview,
                 suffix=suffix,
                 stop=present.stop if present else None,
+                data=stack_data(draft, manifest.name),
             )
         )
         kind = "stack.changed" if present else "stack.created"
@@ -488,7 +497,13 @@ class _Deployment:
             allowed=allowed,
             skips_run=skips_run,
         )
-        if self._would_interrupt_job(service, version) or (not self._has_run_before and may_wait(draft, service, version)):
+        awaits_snapshot = spec != service.spec and self._checkpoint.add_change(service.name)
+        is_held = awaits_snapshot and not service.iteration  # a job takes its version at once, and its tasks wait
+        if (
+            is_held
+            or self._would_interrupt_job(service, version)
+            or (not self._has_run_before and may_wait(draft, service, version))
+        ):
             service = msgspec.structs.replace(
                 service, next=version, revision=self.revision_id, override=False, version=draft.next_version
             )
@@ -537,6 +552,7 @@ class _Deployment:
             allowed=allowed,
         )
         draft.put(service, "added to the stack")
+        self._checkpoint.add_change(name)
         self._changes.created(service.name)
         self._emit_event("service.created", service.name, "created", stack.name)
         if self._has_run_before and stack.name in draft.stacks and draft.level >= DEPLOYED_RUNS_LEVEL:

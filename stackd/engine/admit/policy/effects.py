@@ -42,6 +42,7 @@ from stackd.engine.admit.policy.held_access import (
 )
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.image_limits import check_image_users, has_limited_images
+from stackd.engine.admit.policy.rehearsal_copy import check_copy_untouched
 from stackd.engine.admit.policy.source_secrets import source_secret_refusal
 from stackd.engine.admit.policy.stack_limits import check_stack_limit
 from stackd.engine.admit.references import find_object, names_in
@@ -52,6 +53,7 @@ from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
+from stackd.engine.state.stack_data import active_rehearsal
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
@@ -70,6 +72,8 @@ def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied
     applied = _with_checked_host_access(draft, given, apply)
     if limit is not None:
         check_stack_limit(LimitedAccess(draft, limit), principal.name, draft.changes_since(savepoint))
+    if principal != SYSTEM and (rehearsal := active_rehearsal(draft)) is not None:
+        check_copy_untouched(draft, rehearsal, draft.changes_since(savepoint))
     if principal != SYSTEM and has_limited_images(draft):
         check_image_users(draft, draft.changes_since(savepoint))
     return applied

@@ -95,7 +95,7 @@ VIEWER = """
     Control: EnvironmentKeys
     Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
-    Control: NamesRoot
+    Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss
     Cluster: Info
 """
@@ -104,7 +104,7 @@ DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
     Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups PlanServiceCommand
+    Control: ResumeBackups PlanServiceCommand SkipBackup Rehearse StopRehearsal
     Content: Send
 """
 LIMITED = """
@@ -120,7 +120,7 @@ LIMITED = """
 """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
-    Control: AddEnvironmentKey BindKey
+    Control: AddEnvironmentKey BindKey StartDataRollback CancelDataRollback
     Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest PlanAvailability

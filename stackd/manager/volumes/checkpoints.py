@@ -1,0 +1,95 @@
+"""Takes the snapshots that updates wait for (`backup.before_update`)."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from msgspec.structs import replace
+
+from stackd.base.errors import StackdError
+from stackd.base.time import MINUTE
+from stackd.engine.admit.restore_inputs import ReportCheckpoint
+from stackd.engine.slots.data_waits import running_migration
+from stackd.engine.state.data_operations import Checkpoint, RollbackPhase, SavedVolume
+from stackd.engine.state.model import Stack
+from stackd.engine.state.stack_data import active_rehearsal, active_rollback, copies_in_use, stack_data, volumes_of
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import identity_of
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backups import VolumeBackups, is_transient
+from stackd.manager.volumes.surveys import TargetSurveyor
+
+POLL_SECONDS = 2.0
+RETRY_SECONDS = 30.0
+
+PATIENCE = MINUTE
+"""Time for which a node may be reconnecting, or a volume busy, before the deployment counts as failed."""
+
+
+def checkpoint_snapshots(view: View, target: str) -> tuple[str, ...]:
+    """Return the IDs of the snapshots in a target that a rollback may need."""
+    saved = (one for stack in view.stacks.values() for checkpoint in stack.data.checkpoints for one in checkpoint.saved)
+    return tuple(one.snapshot for one in saved if one.target == target)
+
+
+def needed_snapshots(view: View, target: str) -> tuple[str, ...]:
+    """Return the IDs of the checkpoints' snapshots, and of those that a rehearsal is restoring."""
+    rehearsal = active_rehearsal(view)
+    return (*checkpoint_snapshots(view, target), *(one.snapshot for one in (rehearsal.volumes if rehearsal else ())))
+
+
+class CheckpointTaker:
+    """Backs up the volumes of each pending checkpoint, and keeps trying for as long as an update waits for it."""
+
+    def __init__(self, writer: Writer, backups: VolumeBackups) -> None:
+        self._writer = writer
+        self._backups = backups
+        self._surveyor = TargetSurveyor(writer, backups)
+        self.controller = Controller("checkpoints", self._reconcile, (Stack,), RETRY_SECONDS)
+
+    async def _reconcile(self) -> None:
+        pending = ((row.name, row.data.pending) for row in self._writer.view.stacks.values())
+        self.controller.keep_jobs({f"{name} {one.revision}": partial(self._take, name) for name, one in pending if one})
+
+    async def _take(self, stack: str) -> None:
+        failing_since = None
+        while (pending := stack_data(self._writer.view, stack).pending) is not None:
+            if _is_changing(self._writer.view, pending):
+                await asyncio.sleep(POLL_SECONDS)
+                continue
+            report = ReportCheckpoint(stack=stack, at=pending.at, volumes=pending.volumes)
+            try:
+                saved = [await self._save(stack, copy) for copy in copies_in_use(self._writer.view, pending.volumes)]
+            except StackdError as error:
+                failing_since = failing_since or self._writer.now
+                if is_transient(error) and self._writer.now < failing_since + PATIENCE:
+                    await asyncio.sleep(POLL_SECONDS)
+                else:
+                    await self._writer.execute(replace(report, error=error.message))
+                    await asyncio.sleep(RETRY_SECONDS)
+            else:
+                await self._writer.execute(replace(report, saved=tuple(saved)))
+
+    async def _save(self, stack: str, copy: Volume) -> SavedVolume:
+        """Back up a copy while its tasks are held, even if the schedule uses a dump: the snapshot must start as it is."""
+        view = self._writer.view
+        users = (row.submitted for row in view.services_of_stack(stack) if copy.name in volumes_of(view, row))
+        settings = next(filter(None, (row.settings.backup for row in users)), None)
+        target = self._backups.target(settings.to if settings else "", copy.backup)
+        self._backups.operations(copy.node_id)  # a node that is reconnecting is no failed backup
+        await self._surveyor.before_backup(copy, target)
+        steps = self._backups.back_up(copy, target, SYSTEM, stops=bool(settings and settings.stops), is_checkpoint=True)
+        (made,) = [step async for step in steps if isinstance(step, VolumeBackup)]
+        lineage = identity_of(copy).lineage
+        return SavedVolume(name=copy.name, lineage=lineage, target=target.name, snapshot=made.snapshot, at=made.at)
+
+
+def _is_changing(view: View, pending: Checkpoint) -> bool:
+    """Return True while a snapshot would hold half a migration, or data that is about to be replaced."""
+    rollback = active_rollback(view)
+    replaced = rollback.volumes if rollback is not None and rollback.phase is RollbackPhase.EXCHANGING else ()
+    return any(one.saved.name in pending.volumes for one in replaced) or running_migration(view, pending.volumes) is not None

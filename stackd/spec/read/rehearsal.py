@@ -1,0 +1,24 @@
+"""Reads a stack's `x-stackd.rehearse` section."""
+
+from __future__ import annotations
+
+from stackd.base.time import Duration
+from stackd.spec.cron import load_time_zone, parse_schedule
+from stackd.spec.read import keys
+from stackd.spec.read.amounts import duration
+from stackd.spec.read.value import Value
+from stackd.spec.rehearsal import TIMEOUT_RULE, RehearsalSettings, is_valid_timeout
+
+
+def read_rehearsal(value: Value) -> RehearsalSettings:
+    fields = value.fields(keys.REHEARSE)
+    timeout = fields.read("timeout", duration, None)
+    if timeout is not None and not is_valid_timeout(timeout):
+        fields["timeout"].meaning_error("spec.rehearse.bad", TIMEOUT_RULE, "use a duration such as 30m")
+    return RehearsalSettings(
+        schedule=fields.read("schedule", lambda field: field.sound_text(parse_schedule), ""),
+        time_zone=fields.read("time_zone", lambda field: field.sound_text(load_time_zone), ""),
+        services=tuple(item.filled_text() for item in fields["services"].distinct_items()) if "services" in fields else (),
+        check=fields.read("check", Value.filled_text, ""),
+        timeout_ns=timeout or Duration(0),
+    )
