@@ -14,7 +14,9 @@ from typing import NamedTuple
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
 from tests.explore.checks.data import Data
+from tests.explore.checks.restores import Restores
 from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
+from tests.explore.data.migrations import MigratedWorld
 from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
 from tests.explore.data.world import DataWorld
 from tests.explore.operations import OPERATIONS, NotApplicable
@@ -35,8 +37,11 @@ class Result(NamedTuple):
 @contextmanager
 def simulation(shape, seed, trace=None, *, checks_invariants=False):
     """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
-    world = (DataWorld if shape.has_rows else SimulatedWorld)(shape, seed, checks_invariants=checks_invariants)
-    run = Run(shape, world, (Data,) if shape.has_rows else CHECKS, trace)
+    kind, checks = (DataWorld, (Data,)) if shape.has_rows else (SimulatedWorld, CHECKS)
+    if shape.migrates_rows:
+        kind, checks = MigratedWorld, (Restores,)
+    world = kind(shape, seed, checks_invariants=checks_invariants)
+    run = Run(shape, world, checks, trace)
     world.listener = run.notify
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         loop, is_up, is_over = runner.get_loop(), asyncio.Event(), asyncio.Event()

@@ -65,6 +65,7 @@ class Shape:
     has_schedule: bool = False
     has_staging: bool = False
     has_rows: bool = False
+    migrates_rows: bool = False
     is_declared: bool = False
     on_docker: bool = False
     reverts: bool = False
@@ -92,6 +93,11 @@ class Shape:
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.is_declared:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}
+        if self.migrates_rows:
+            web["x-stackd"]["backup"]["before_update"] = True
+            services["migrate"] = program("migrate", build) | job | {"depends_on": {"web": {"condition": "service_healthy"}}}
+            services["client"] = program("client", build) | {"x-stackd": {"update": update}}
+            services["client"]["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
         if self.has_canary:
             web["x-stackd"]["update"] = update | {"canary": {"time": "5s"}}
         if release.worker:
@@ -145,6 +151,7 @@ SHAPES = {
         Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window")),
         Shape("data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster")),
         Shape("declared", replicas=1, has_rows=True, is_declared=True, prelude=("add-target", "back-up", "export")),
+        Shape("migrated", replicas=1, has_rows=True, migrates_rows=True, reverts=True, prelude=("add-target", "good")),
         Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
     )
 }

@@ -54,6 +54,7 @@ class MemoryRepository:
         self._commits = {}
         self._readers = {}
         self._snapshots = {}
+        self.branches = {}
         self.cluster_files = {}
         snapshot_of, cluster_snapshot = self._snapshot, self.cluster_snapshot
 
@@ -90,6 +91,8 @@ class MemoryRepository:
         return SourceSnapshot(hashlib.sha1(repr(list(file.entries)).encode()).hexdigest(), cluster_file=file)
 
     async def read(self, source, ref, commit=""):
+        if ref:
+            return Preview(StackReader({}).read(text_tree(self.branches[ref]), "ops").snapshot(ref))
         if source.manages_cluster:
             return Preview(self.cluster_snapshot())
         return Preview(self._snapshot(commit, NamedEnvironment(source.environment, source.suffix)))
@@ -161,6 +164,7 @@ class SimulatedWorld:
         key, node, tags = self.cluster.key, self.cluster.nodes[0].id, TagResolver(lambda: writer.view, self._look_up)
         sources = SourceController(UpOptions(data_dir=Path("unused")), node, key, clock)
         sources.attach(writer, tags=tags)
+        self._planner = SourcePlanner(writer, key, tags, self._git, _call_directly)
         self._handlers = Control(
             identity=ManagerIdentity(node_id=node, version="", data_dir="", pid=0),
             writer=writer,
@@ -171,7 +175,7 @@ class SimulatedWorld:
             stop=None,
             off_loop=_call_directly,
             tags=tags,
-            planner=SourcePlanner(writer, key, tags, self._git, _call_directly),
+            planner=self._planner,
         ).handlers
         self._killed = asyncio.get_running_loop().create_future()
         self._routes = RouteTable(writer.view, key.open_blob)

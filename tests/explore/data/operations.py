@@ -13,6 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from tests.explore.data.world import VOLUME
 from tests.explore.operations import REFUSALS, NotApplicable, install, operation
+from tests.explore.shapes import STACK
 from tests.explore.world import NODES
 
 BACKUP_SECONDS = 85
@@ -44,7 +45,7 @@ def data_operation(name, when=lambda run: True):
 
 def _home(run):
     """Return the node on which the database last started."""
-    return run.world.processes()[-1].node
+    return next(one.node for one in reversed(run.world.processes()) if (one.stack, one.role) == (STACK, "web"))
 
 
 def _other(run):

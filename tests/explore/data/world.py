@@ -81,9 +81,14 @@ class DataWorld(SimulatedWorld):
     async def _write_rows(self):
         for number in count(1):
             await asyncio.sleep(1)
-            for host in self._hosts:
-                if any(one.running and not one.paused and one.healthy_at <= self.now() for one in host.containers.values()):
-                    self.written = host.volumes[VOLUME].rows = (*host.volumes[VOLUME].rows, number)
+            for host in self._writing_hosts():
+                self.written = host.volumes[VOLUME].rows = (*host.volumes[VOLUME].rows, number)
+
+    def _writing_hosts(self, *, even_paused=False):
+        for host in self._hosts:
+            users = (one for one in host.containers.values() if VOLUME in one.volumes)
+            if any(one.running and (even_paused or not one.paused) and one.healthy_at <= self.now() for one in users):
+                yield host
 
     def save_state(self):
         self.saved_log = [data for data in self._log.values() if data]

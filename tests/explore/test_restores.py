@@ -1,0 +1,154 @@
+"""Snapshots before updates, rollbacks with data and rehearsals, as a user of the simulated cluster sees them."""
+
+import json
+
+import pytest
+
+from stackd.api.control.restores import REHEARSAL, REHEARSE, RehearsalRequest, RehearseRequest
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import Refused
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from tests.explore.operations import commit
+from tests.explore.run import Step
+from tests.explore.search import simulation
+from tests.explore.shapes import SHAPES, Build
+
+
+class User:
+    def __init__(self, run, advance):
+        self.run, self.world, self.advance = run, run.world, advance
+
+    def play(self, steps):
+        """Perform the steps, and return the last command that they ran."""
+        self.advance(self.run.play(map(Step.parse, steps.split())))
+        return self.run.commands[-1]
+
+    def wait(self, seconds):
+        self.advance(self.run.wait(seconds))
+
+    def stackd(self, line, code=0):
+        command = self.advance(self.world.start(*line.split()))
+        while command.exit_code is None:
+            self.wait(1)
+        assert code in (None, command.exit_code), command.output
+        return command.output
+
+    def problems(self):
+        return json.loads(self.stackd("status -o json", None))["problems"]
+
+    def migrations(self):
+        return [-row for row in self.world.written if row < 0]
+
+    def files(self, build=None, **top):
+        files = self.run.shape.files(self.run.release._replace(build=build or self.run.release.build), self.world.program)
+        return files | {"app/stack.yaml": json.dumps(json.loads(files["app/stack.yaml"]) | {"x-stackd": top})}
+
+
+@pytest.fixture
+def user():
+    with simulation(SHAPES["migrated"], seed=1) as (run, advance):
+        yield User(run, advance)
+        assert run.violations == {}
+
+
+def test_a_revert_keeps_the_data_and_names_the_command_that_restores_it_despite_new_leaders(user):
+    assert "--with-data" in user.play("break-data").output
+    assert user.migrations() == [1, 2]
+    assert "--with-data" in user.stackd("status", None)
+    assert "Later writes are kept only in app_data.before-" in user.stackd("rollback --with-data --dry-run")
+    assert user.play("undo-failing-over").exit_code == 0
+    assert user.migrations() == [1]
+    assert "--with-data" not in user.stackd("status", None)
+
+
+def test_an_undone_migration_runs_again_when_its_release_returns(user):
+    user.play("release-failing-over undo")
+    assert user.migrations() == [1]
+    user.advance(commit(user.run, user.run.release))
+    user.wait(30)
+    assert user.migrations() == [1, 2]
+
+
+def test_a_failed_backup_keeps_the_old_release_and_a_skipped_one_cannot_be_rolled_back_to(user):
+    user.world.branches["next"] = user.files(Build(7))
+    assert "waits for a snapshot of app_data" in user.stackd("plan --source production --ref next")
+    failed = user.play("cut-target good")
+    assert (failed.exit_code, user.migrations()) == (5, [1])
+    assert "stackd backup skip app" in failed.output
+    assert [one.build.number for one in user.run.serving()] == [1]
+    user.play("skip-backup")
+    user.wait(20)
+    assert user.migrations() == [1, 2]
+    assert "was not taken" in user.stackd("rollback --with-data --yes", None)
+
+
+def test_a_rollback_of_a_later_commit_does_not_return_to_the_snapshot_of_an_earlier_failure(user):
+    user.play("break-data")
+    user.advance(commit(user.run, user.run.release._replace(build=Build(1), worker=Build())))
+    user.wait(20)
+    assert "no update since" in user.stackd("rollback --with-data --yes", 3)
+
+
+def test_a_stopped_stack_gets_its_data_back_and_stays_stopped(user):
+    user.stackd("stack stop app")
+    user.advance(user.run.perform(Step("undo")))
+    user.wait(15)
+    assert (user.run.commands[-1].exit_code, user.run.serving()) == (0, [])
+    user.stackd("stack start app")
+    assert user.migrations() == []
+
+
+def test_a_failed_download_stops_nothing(user):
+    before = user.run.serving()
+    assert "has changed nothing" in user.play("cut-target undo").output
+    assert user.run.serving() == before
+
+
+def test_retention_keeps_the_last_three_snapshots_and_the_one_before_the_first_failure(user):
+    user.play("break-data " * 5 + "back-up")
+    kept = [one.rows for one in user.world.target.stored.values() if "before-update" in one.snapshot.tags]
+    assert [-min(rows) for rows in kept] == [1, 3, 4, 5]
+
+
+def test_a_rehearsal_of_a_branch_fails_without_a_problem_a_revision_or_output_for_deployers(user):
+    history, problems = user.advance(user.run.history("")), user.problems()
+    user.advance(user.run.perform(Step("rehearse-bad")))
+    while (command := user.run.commands[-1]).exit_code is None:
+        assert user.problems() == problems
+        user.wait(1)
+    assert command.exit_code == 5
+    assert "migrate failed (exit 1)" in command.output
+    assert user.advance(user.run.history("")) == history
+    deployer = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER)
+    assert user.advance(user.world.call(REHEARSAL, RehearsalRequest(name="app"))).output
+    assert not user.advance(user.world._handlers[REHEARSAL](RehearsalRequest(name="app"), deployer)).output
+    with pytest.raises(Refused, match="only admins"):
+        user.advance(user.world._handlers[REHEARSE](RehearseRequest(name="app", ref="bad"), deployer))
+
+
+def test_a_copy_cannot_be_opened_or_backed_up_and_is_removed_however_it_ends(user):
+    copy = json.loads(user.stackd("rehearse app --detach -o json"))["copy"]
+    user.wait(4)
+    for line in (
+        f"service update {copy}_web --publish-add 80:80 --detach",
+        f"service update app_client --override --network-add {copy}_default --detach",
+        f"volume backup {copy}_app_data",
+    ):
+        assert "rehearsal.isolated" in user.stackd(line, 3)
+    assert "rehearsal.busy" in user.stackd("rehearse app", 3)
+    user.stackd("rehearse app --stop")
+    assert "still running after 5" in user.stackd("rehearse app --time-limit 5s", 5)
+    assert "change of leader" in user.play("rehearse-failing-over").output
+
+
+def test_a_scheduled_drill_is_shown_and_is_a_problem_if_it_cannot_run(user):
+    user.world.push(user.files(rehearse={"schedule": "* * * * *", "services": ["web"], "check": "migrate"}))
+    user.stackd("sync --wait")
+    user.wait(100)
+    user.stackd("rehearse app --last")
+    assert "no service" in user.stackd("rehearse app --service typo", 1)
+    assert "app: restored and started" in user.stackd("status")
+    assert user.migrations() == [1]
+    user.world.target.is_reachable = False
+    user.wait(90)
+    assert "the restore drill of app could not run" in [one["what"] for one in user.problems()]
