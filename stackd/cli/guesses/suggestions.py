@@ -19,7 +19,7 @@ from stackd.cli.guesses.vocabulary import COMMANDS, KINDS, OPTIONS, VERBS
 
 _MIN_HASH = 4
 _WORKLOADS = ("", "service", "task", "stack", "all", "env", "image", "revision")
-_FILE_OPTIONS = ("-f", "--file", "--filename", "-c", "-k")
+_FILE_OPTIONS = ("-f", "--file", "--filename", "--compose-file", "-c", "-k")
 _STACK_OPTIONS = ("-n", "--namespace", "-p", "--project-name", "--stack")
 
 
@@ -77,6 +77,10 @@ def _intent_of(line: CommandLine) -> _Intent:
         kind, names = kind or KINDS.get(prefix, prefix), [name] * bool(slash) + names[1:]
     if any(name == "--from" for name, _ in line.options) and (verb, kind) == ("create", "service"):
         return _Intent("run", "", [line.take("--from").rpartition("/")[2]])
+    if VERBS.get(verb, verb) == "apply" and any(name in ("--git", "--repo") for name, _ in line.options):
+        return _Intent("create", "source", names)
+    if verb == "deploy" and len(names) == 2 and names[1].endswith((".yaml", ".yml")):
+        line.options.append(("-f", names.pop()))
     if verb == "deploy" and names and (file := line.take(*_FILE_OPTIONS)):
         line.options += [("-f", file), ("-p", names.pop())]
     if verb in ("rm", "delete", "down") and line.take(*_FILE_OPTIONS):

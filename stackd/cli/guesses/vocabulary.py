@@ -198,6 +198,6 @@ VALUE_OPTIONS = frozenset(
     --filename --filter --for --format --from --from-file --from-literal --git --grace-period --host --image --index --limit
     --lines --name --namespace --output --password --path --port --profile --project-name --pull --ref --replicas --repo
     --revision --role --scale --selector --service --signal --since --since-time --sort-by --stack --status --tail --time
-    --timeout --to --to-revision --token --type --url --user --username
+    --timeout --to --to-revision --token --type --url --user --username --compose-file
     """.split()  # noqa: SIM905
 )

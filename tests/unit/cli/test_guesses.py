@@ -10,6 +10,9 @@ from stackd.cli.main import cli
 GUESSES = {
     "-f compose.yaml -p shop up -d": "apply -f compose.yaml -d --project-name shop",
     "deploy -c stack.yaml shop": "apply -f stack.yaml --project-name shop",
+    "deploy --compose-file stack.yaml shop": "apply -f stack.yaml --project-name shop",
+    "deploy shop stack.yaml": "apply -f stack.yaml --project-name shop",
+    "deploy shop --git ./shop.git --branch main": "source add shop --git ./shop.git --ref main",
     "-p shop down": "stack rm shop",
     "ls nodes": "node ls",
     "get pods -n shop -o wide": "ps shop -o wide",
