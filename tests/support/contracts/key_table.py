@@ -578,6 +578,20 @@ def _mounts(host: Path) -> tuple[Key, ...]:
             container={"mounts": (made,)},
         ),
         Key(
+            "Mount.relabel",
+            "volumes (`:z`, `:Z`)",
+            Inspect("HostConfig.Binds", [f"{host}/labelled:/m/labelled:z"]),
+            Note("has no effect, because tasks get no SELinux label"),
+            container={
+                "mounts": (
+                    Mount(
+                        type=MountType.BIND, source=f"{host}/labelled", target="/m/labelled", create_host_path=True, relabel="z"
+                    ),
+                )
+            },
+            group="relabel",
+        ),
+        Key(
             "Mount.driver",
             "volume driver",
             Inspect("HostConfig.Mounts.0.VolumeOptions.DriverConfig.Name", "local"),
@@ -715,6 +729,11 @@ def _task() -> tuple[Key, ...]:
         *(Key(f"GenericResource.{name}", "generic_resources", **both(given)) for name in ("kind", "amount", "names")),
         Key("TaskSpec.restart", "deploy.restart_policy", **ENGINE),
         Key("TaskSpec.placement", "deploy.placement", **ENGINE),
+        Key(
+            "TaskSpec.lifecycle",
+            "x-stackd.dialect",
+            **both(Note("selects the rules for anonymous volumes and unhealthy tasks")),
+        ),
         Key("TaskSpec.force", "(forced updates)", **ENGINE),
         Key(
             "TaskSpec.drain_time_ns",

@@ -18,6 +18,7 @@ from stackd.api.rpc.router import Handlers, RpcRouter, handlers_of
 from stackd.base.errors import StackdError
 from stackd.daemon.listeners.dashboard import DashboardListener
 from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
+from stackd.daemon.local_api.local_tasks import LocalTaskHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.main import local_caller
 from stackd.daemon.roles.base import NO_CLUSTER, NOT_A_MANAGER, NonManagerHandlers
@@ -90,6 +91,7 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
                 ContentReplicator,
                 AttachedContainerHandlers,
                 NodeHandlers,
+                LocalTaskHandlers,
                 HostShutdownHandlers,
                 DashboardListener,
                 ImagePushHandlers,
