@@ -30,8 +30,19 @@ from stackd.base.time import SECOND, Instant
 from stackd.util.syscalls import memfd_create
 
 RESTIC = "restic"
-_EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "INT", "--")
-"""Command prefix that sends SIGINT to a program when its parent exits. restic releases its lock on SIGINT."""
+_EXIT_WITH_PARENT = (
+    "setpriv",
+    "--pdeathsig",
+    "INT",
+    "--",
+    "/bin/sh",
+    "-c",
+    'exec "$@" 3</proc/self/fd/1 4</proc/self/fd/2',
+    "sh",
+)
+"""Command prefix that sends SIGINT to a program when its parent exits, so that restic releases its lock. The program holds the
+read ends of its own output pipes, because SIGPIPE would otherwise kill it at its first message about that signal.
+"""
 
 _LOW_PRIORITY = ("nice", "-n", "10")
 _LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from stackd.backup.repository import Repository
 from stackd.backup.restic import Restic
+from tests.support.hosts.node import poll_until
 
 pytestmark = pytest.mark.needs("restic")
 
@@ -46,3 +48,26 @@ def test_restic_gets_the_daemons_proxy_settings(tmp_path: Path, monkeypatch: pyt
     with Restic(Repository(location=str(tmp_path), password="test"), None) as restic:
         asyncio.run(restic.open())
     assert (tmp_path / "seen").read_text().split() == ["http://proxy:3128", "nas"]
+
+
+BACK_UP_AND_DIE = """
+import asyncio, os, pathlib
+from stackd.backup.repository import Repository
+from stackd.backup.restic import Restic
+
+def die(_share):
+    assert os.listdir("repository/locks")
+    os._exit(9)
+
+with Restic(Repository(location=os.path.abspath("repository"), password="test"), None) as restic:
+    asyncio.run(restic.open())
+    asyncio.run(restic.back_up(pathlib.Path("data").absolute(), "data", (), on_progress=die))
+"""
+
+
+def test_restic_releases_its_lock_when_the_daemon_dies(tmp_path):
+    (tmp_path / "data").mkdir()
+    with open(tmp_path / "data/holes", "wb") as file:
+        file.truncate(20 << 30)
+    assert subprocess.run([sys.executable, "-c", BACK_UP_AND_DIE], cwd=tmp_path, check=False).returncode == 9
+    poll_until(lambda: not os.listdir(tmp_path / "repository/locks"), "the lock is gone", 20, str)
