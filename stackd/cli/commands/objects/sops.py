@@ -72,6 +72,7 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, reco
     click.echo(list_document("FileKeyList", found) if invocation.as_json else current_key(found, environment))
     if not (invocation.as_json or show or recovery) and path is None:
         click.echo(f"The private key exists only in this cluster and its backups. {_KEEP_KEY}", err=True)
+        click.echo("Or also encrypt each file for a key of your own: `stackd secret encrypt --for KEY`.", err=True)
 
 
 def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first: bool = False) -> tuple[FileKeyView, ...]:
