@@ -100,7 +100,13 @@ class Browser:
         return response["result"].get("value")
 
     def text(self) -> str:
-        return str(self.run("document.body?.innerText ?? ''"))
+        """Return the page's text, or "" while one page replaces another."""
+        try:
+            return str(self.run("document.body?.innerText ?? ''"))
+        except AssertionError as error:
+            if "target navigated" not in str(error):
+                raise
+            return ""
 
     def wait_for(self, text: str, seconds: float = 20.0) -> str:
         """Wait until the page contains `text`, and return the page's text."""
@@ -119,17 +125,31 @@ class Browser:
 
     def press(self, key: str, *, control: bool = False) -> None:
         text = {"Enter": "\r"}.get(key)
-        code = {"Enter": 13, "Escape": 27}.get(key, ord(key[0].upper()))
+        code = {"Enter": 13, "Escape": 27, "Tab": 9, "ArrowDown": 40}.get(key, ord(key[0].upper()))
         about = {"key": key, "windowsVirtualKeyCode": code, "modifiers": 2 if control else 0}
         self._call("Input.dispatchKeyEvent", type="keyDown", **about, **({"text": text} if text else {}))
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
+
+    def activate(self, label: str) -> None:
+        """Press Tab until a link or button whose text starts with `label` has the focus, and then Enter."""
+        self.wait_for(label)
+        for _ in range(200):
+            if str(self.run("document.activeElement.closest('a, button')?.textContent ?? ''")).startswith(label):
+                return self.press("Enter")
+            self.press("Tab")
+        raise AssertionError(f"the keyboard doesn't reach {label!r}:\n{self.text()}")
+
+    def visit(self, view: str, text: str) -> str:
+        """Go to a view of the dashboard, and return the page's text once it contains `text`."""
+        self.run(f"location.hash = {json.dumps(f'#/{view}')}; new Promise(requestAnimationFrame)")
+        return self.wait_for(text)
 
     def write(self, text: str) -> None:
         """Type text into the focused element."""
         self._call("Input.insertText", text=text)
 
-    def screenshot(self, path: Path) -> None:
-        path.write_bytes(b64decode(self._call("Page.captureScreenshot", captureBeyondViewport=True)["data"]))
+    def screenshot(self, path: Path, *, whole: bool = True) -> None:
+        path.write_bytes(b64decode(self._call("Page.captureScreenshot", captureBeyondViewport=whole)["data"]))
 
     def _call(self, method: str, **parameters: object) -> dict:
         self._number += 1
