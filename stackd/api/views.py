@@ -243,6 +243,8 @@ class ServiceView(View, frozen=True, kw_only=True):
     outcome: OutcomeView | None = None
     stopped: bool = False
     """True from `stackd stop` until `stackd start`. `health` becomes `stopped` once the tasks have ended."""
+    depends_on: tuple[str, ...] = ()
+    """The full names of the services in its `depends_on`."""
 
 
 class WarningView(View, frozen=True, kw_only=True):

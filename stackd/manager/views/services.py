@@ -11,7 +11,7 @@ from stackd.base.time import Instant
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.dependencies import startup_blockers
+from stackd.engine.slots.dependencies import dependencies_of, startup_blockers
 from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
@@ -82,6 +82,7 @@ def service_view(
         failures=sum(task.failures for task in live) if trouble else 0,
         problem=service_problem(view, service, trouble, now),
         waits_for=_awaited_dependencies(view, service) if trouble else (),
+        depends_on=tuple(one.name for one in dependencies_of(view, service)),
         has_previous=service.previous is not None,
         runs=runs_view(view, service),
         outcome=_outcome_view(view, service, live),
