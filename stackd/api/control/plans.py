@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from stackd.api.rpc.method import Message, Unary, methods_in
-from stackd.api.rpc.scope import NAMED_SERVICE
+from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import PlanView, View
 from stackd.engine.state.values import Availability, UserRole
 from stackd.spec.stack import StackSpec
@@ -65,14 +65,20 @@ class ServiceCommand(enum.StrEnum):
     ROLLBACK = "rollback"
     PAUSE = "pause"
     RESUME = "resume"
+    RUN = "run"
+    STOP = "stop"
+    START = "start"
 
 
 class PlanServiceCommandRequest(Message, frozen=True, kw_only=True):
-    """Request to predict a manual command for the service `name`, as with `--override`. `replicas` is for scaling."""
+    """Request to predict a manual command for the service `name`, as with `--override`. `replicas` is for scaling. A stop or a
+    start can name a whole `stack` instead.
+    """
 
     name: str
     command: ServiceCommand
     replicas: int = 0
+    stack: str = ""
 
 
 class PlanAvailabilityRequest(Message, frozen=True, kw_only=True):
@@ -123,10 +129,14 @@ class NodeLossView(View, frozen=True, kw_only=True):
     left_behind: tuple[str, ...] = ()
 
 
+_STACK_OR_SERVICE = Scope(
+    lambda request: Targets(stacks=(request.stack,)) if request.stack else Targets(services=(request.name,))
+)
+
 PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
 PLAN_NODE_LOSS = Unary("Control.PlanNodeLoss", PlanNodeLossRequest, NodeLossView, needs=UserRole.VIEWER)
 PLAN_SERVICE_COMMAND = Unary(
-    "Control.PlanServiceCommand", PlanServiceCommandRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=NAMED_SERVICE
+    "Control.PlanServiceCommand", PlanServiceCommandRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=_STACK_OR_SERVICE
 )
 PLAN_AVAILABILITY = Unary("Control.PlanAvailability", PlanAvailabilityRequest, CommandPlan)
 

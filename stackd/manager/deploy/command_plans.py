@@ -1,4 +1,4 @@
-"""Predicts the effect of a command for one service or node, by running it on a copy of the state."""
+"""Predicts the effect of a command for one service, stack or node, by running it on a copy of the state."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from collections.abc import Callable, Iterator
 
 from stackd.api.control.plans import CommandPlan
 from stackd.base.records import encode
+from stackd.engine.admit.commands.stops import affected_services
 from stackd.engine.admit.inputs import Input, Rejected, UpdateNode
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.forecast import RUNNING, STOPPED, Forecast, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live, spec_of
@@ -46,6 +48,8 @@ def _affected(before: View, after: View, command: Input, name: str) -> list[Serv
             Counter(one.service_id for one in view.tasks_of_node(command.id) if is_live(one)) for view in (before, after)
         )
         found = list(filter(None, map(before.services.get, (old - new) | (new - old))))
+    elif isinstance(command, SetStopped):
+        found = [one for one in affected_services(before, command) if (one.stop is not None) != command.stopped]
     else:
         named = before.service_named(name)
         pairs = ((row, after.services.get(row.id) or row) for row in (before.services_of_stack(named.stack) if named else ()))
@@ -58,6 +62,8 @@ def _changes(before: View, after: View, old: Service, new: Service) -> Iterator[
     for change in (*changed_fields(old.settings, new.settings), *(one for one in specs if one[0] != "force")):
         key, was, will = summarize_change(*change)
         yield f"{key}: {was} -> {will}" if was or will else f"{key} changes"
+    if new.stop != old.stop:
+        yield "is started" if new.stop is None else "stays stopped until it is started"
     if new.override and not old.override:
         yield "the next commit or sync reverts this; to keep it, edit the stack file"
 

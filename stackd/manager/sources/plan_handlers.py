@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from stackd.api.control.plans import (
@@ -22,9 +23,12 @@ from stackd.api.control.plans import (
 )
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
+from stackd.api.rpc.scope import present
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ForceUpdate, Input, PauseService, RollbackService, ScaleService, UpdateNode
+from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import UserRole
 from stackd.manager.core.interfaces import OffLoop
@@ -60,13 +64,18 @@ class PlanHandlers:
 
     @handles(PLAN_SERVICE_COMMAND)
     async def plan_service_command(self, request: PlanServiceCommandRequest, caller: Caller) -> CommandPlan:
-        name, principal = find_service(self._writer.view, request.name).name, caller.principal
+        # With a stack, only that has been authorized, so the service's name is not used.
+        name, principal = "" if request.stack else find_service(self._writer.view, request.name).name, caller.principal
+        set_stopped = partial(SetStopped, stacks=present(request.stack), services=present(name), principal=principal)
         commands: dict[ServiceCommand, Input] = {
             ServiceCommand.SCALE: ScaleService(name=name, principal=principal, replicas=request.replicas, override=True),
             ServiceCommand.RESTART: ForceUpdate(name=name, principal=principal),
             ServiceCommand.ROLLBACK: RollbackService(name=name, principal=principal, override=True),
             ServiceCommand.PAUSE: PauseService(name=name, principal=principal),
             ServiceCommand.RESUME: PauseService(name=name, principal=principal, resume=True),
+            ServiceCommand.STOP: set_stopped(stopped=True),
+            ServiceCommand.START: set_stopped(stopped=False),
+            ServiceCommand.RUN: StartRun(name=name, principal=principal),
         }
         return await self._predict(lambda copy, abandoned: plan_command(copy, commands[request.command], name, abandoned))
 
