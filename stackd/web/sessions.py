@@ -54,6 +54,7 @@ class BrowserSession:
     seconds: float
     until: float
     csrf: str = field(default_factory=_secret)
+    key: str = field(default_factory=_secret, repr=False)
 
 
 class SessionStore:
@@ -92,13 +93,12 @@ class SessionStore:
         invited = self._invitations.pop(found) if found else None
         if invited is None or self._seconds() > invited.until:
             raise HttpError(403, f"this link has expired or was already used: {self._address.sign_in_hint}")
-        key = _secret()
-        self._store(
-            self._sessions,
-            key,
-            BrowserSession(cluster=invited.cluster, seconds=invited.seconds, until=self._seconds() + invited.seconds),
-        )
-        rules = f"Path={self._path}; HttpOnly; SameSite=Strict; Max-Age={invited.seconds:.0f}"
+        session = BrowserSession(cluster=invited.cluster, seconds=invited.seconds, until=self._seconds() + invited.seconds)
+        self._store(self._sessions, session.key, session)
+        return self._set_cookie(session.key, session.seconds)
+
+    def _set_cookie(self, key: str, seconds: float) -> dict[str, str]:
+        rules = f"Path={self._path}; HttpOnly; SameSite=Strict; Max-Age={seconds:.0f}"
         return {"Set-Cookie": f"{self._cookie}={key}; {rules}{'; Secure' if self._is_secure else ''}"}
 
     def authenticate(self, head: RequestHead, base_path: str) -> BrowserSession:
@@ -112,7 +112,13 @@ class SessionStore:
         return self._sessions[key]
 
     def has_expired(self, session: BrowserSession) -> bool:
-        return self._seconds() > session.until
+        """Return True if a session has timed out, was signed out, or was evicted."""
+        return self._seconds() > session.until or session.key not in self._sessions
+
+    def sign_out(self, session: BrowserSession) -> dict[str, str]:
+        """End a session, and return the header that deletes its cookie."""
+        self._sessions.pop(session.key, None)
+        return self._set_cookie("", 0)
 
     def authenticate_change(self, head: RequestHead, base_path: str) -> BrowserSession:
         """Return the session of a state-changing request, after also checking its Origin and CSRF token. Raises HttpError."""
