@@ -30,7 +30,8 @@ async def plan_action(cluster: ClusterClient, action: str, params: ActionParams)
     match action:
         case "approve":
             plan = await cluster.call(PLAN_SOURCE, PlanSourceRequest(source=params.source, commit=params.commit))
-            return CommandPlan(lines=plan.outline, digest=plan.digest or _digest(plan.refused))
+            about = (f"{plan.commit.subject} ({plan.commit.author})", "") if plan.commit and plan.commit.subject else ()
+            return CommandPlan(lines=(*about, *plan.outline), digest=plan.digest or _digest(plan.refused))
         case "sync" | "prune" | "follow":
             asked = PlanSourceRequest(source=params.source, approve_prune=action == "prune", resumes=action == "follow")
             plan = await cluster.call(PLAN_SOURCE, asked)
@@ -40,10 +41,13 @@ async def plan_action(cluster: ClusterClient, action: str, params: ActionParams)
                 PREVIEW_ROLLBACK, RollbackRevisionRequest(revision=params.commit, source=params.source)
             )
             lines = tuple(_rollback_lines(preview))
-            return CommandPlan(lines=lines, digest=_digest(preview.latest, lines))
+            return CommandPlan(lines=lines, digest=f"{preview.latest}:{_digest(lines)}")
         case "drain" | "activate":
             availability = Availability.DRAIN if action == "drain" else Availability.ACTIVE
             return await cluster.call(PLAN_AVAILABILITY, PlanAvailabilityRequest(node=params.node, availability=availability))
+        case "stop" | "start" if params.stack:
+            command = PlanServiceCommandRequest(name="", stack=params.stack, command=ServiceCommand(action))
+            return await cluster.call(PLAN_SERVICE_COMMAND, command)
         case _:
             command = PlanServiceCommandRequest(name=params.service, command=ServiceCommand(action), replicas=params.value)
             return await cluster.call(PLAN_SERVICE_COMMAND, command)

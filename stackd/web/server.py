@@ -12,8 +12,9 @@ from typing import Any
 import msgspec
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
-from stackd.api.control.service import WHO
+from stackd.api.control.service import HISTORY, INSPECT, WHO, HistoryRequest, NameRequest
 from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
+from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
 from stackd.base.errors import Refused, StackdError
@@ -60,7 +61,8 @@ _RETRY = b"retry: 500\n"
 class DashboardApp:
     """HTTP handler for the dashboard. The sign-in page is public; all other routes require a session."""
 
-    def __init__(self, signin: SessionStore) -> None:
+    def __init__(self, signin: SessionStore, cluster_name: str = "") -> None:
+        self._cluster_name = cluster_name
         self._signin = signin
         self._files = load_static_files()
         self._routes = self.routes()
@@ -75,11 +77,15 @@ class DashboardApp:
             Route("GET", "/door.js", self._sign_in_script),
             Route("GET", "/favicon.ico", self._favicon),
             Route("POST", "/enter", self._sign_in),
+            Route("POST", "/{home}/sign-out", self._sign_out),
             Route("GET", "/{home}/", self._file),
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
             Route("GET", "/{home}/usage", self._usage),
             Route("GET", "/{home}/why", self._why),
+            Route("GET", "/{home}/history", self._history),
+            Route("GET", "/{home}/definition", self._definition),
+            Route("GET", "/{home}/urls", self._urls),
             Route("GET", "/{home}/plan", self._plan),
             Route("GET", "/{home}/node-loss", self._node_loss),
             Route("POST", "/{home}/plan/{action}", self._plan_action),
@@ -105,6 +111,10 @@ class DashboardApp:
         headers = self._signin.sign_in(request.head, code)
         return Response(200, f"/{self._signin.base_path}/".encode(), HEADERS | {"Content-Type": "text/plain"} | headers)
 
+    async def _sign_out(self, request: Request, home: str) -> Response:
+        headers = self._signin.sign_out(self._signin.authenticate_change(request.head, home))
+        return Response(200, b"{}", HEADERS | {"Content-Type": "application/json"} | headers)
+
     async def _file(self, request: Request, home: str, folder: str = "", name: str = "") -> Response:
         self._signin.authenticate(request.head, home)
         path = "/".join(filter(None, (folder, name))) or "index.html"
@@ -119,7 +129,7 @@ class DashboardApp:
 
     async def _update_events(self, session: BrowserSession) -> AsyncGenerator[bytes, None]:
         async with aclosing(follow_updates(session.cluster)) as messages:
-            yield _RETRY + _event(msgspec.json.encode({"me": await _current_user(session)}))
+            yield _RETRY + _event(msgspec.json.encode({"me": await _current_user(session) | {"cluster": self._cluster_name}}))
             async for message in messages:
                 if self._signin.has_expired(session):
                     return
@@ -146,6 +156,18 @@ class DashboardApp:
         """Return the result of `stackd why` for a service or task, as JSON."""
         session = self._signin.authenticate(request.head, home)
         return await _call_as_json(session, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
+
+    async def _history(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        return await _call_as_json(session, HISTORY, HistoryRequest(source=given.get("source", ""), passed=True))
+
+    async def _definition(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        return await _call_as_json(session, INSPECT, NameRequest(name=given.get("name", "")))
+
+    async def _urls(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        return await _call_as_json(session, URLS, UrlsRequest(stacks=(given.get("stack", ""),)))
 
     async def _plan(self, request: Request, home: str) -> Response:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters
@@ -206,7 +228,9 @@ async def _as_json(call: Awaitable[object]) -> Response:
 
 
 @asynccontextmanager
-async def serve_dashboard(connect: Connect, port: int = 0, stay_seconds: float = LIFETIME_SECONDS) -> AsyncIterator[str]:
+async def serve_dashboard(
+    connect: Connect, port: int = 0, stay_seconds: float = LIFETIME_SECONDS, cluster_name: str = ""
+) -> AsyncIterator[str]:
     """Serve the web dashboard on localhost during the `async with` block, and yield a one-time sign-in link. The dashboard
     calls the cluster through the clients that `connect` creates, and so has their permissions.
 
@@ -215,7 +239,7 @@ async def serve_dashboard(connect: Connect, port: int = 0, stay_seconds: float =
     address = ""
     location = DashboardAddress(origins=lambda: (f"http://{address}",), sign_in_hint="run `stackd ui` to get a new link")
     signin = SessionStore(location, time.monotonic)
-    async with serve_tcp(LOOPBACK, port, DashboardApp(signin)) as bound:
+    async with serve_tcp(LOOPBACK, port, DashboardApp(signin, cluster_name)) as bound:
         address = f"{LOOPBACK}:{bound}"
         yield signin.invite(ThreadedClusterClient(connect), stay_seconds)
 

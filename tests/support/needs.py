@@ -10,6 +10,7 @@ from functools import cache, partial
 from pathlib import Path
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+AXE = Path(__file__).parents[2] / "build/axe/node_modules/axe-core/axe.min.js"
 POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
 """Directory of Debian's PostgreSQL server binaries, which are not on the PATH."""
 
@@ -104,6 +105,7 @@ _CHECKS = {
     "registry": partial(_program, "docker-registry"),
     "wireguard": _wireguard,
     "chromium": _chromium,
+    "axe": lambda: None if AXE.exists() else "no axe-core (npm install --prefix build/axe axe-core)",
     "certutil": partial(_program, "certutil"),
     "restic": partial(_program, "restic"),
     "gitea": partial(_program, "gitea"),

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import msgspec
 import pytest
 
@@ -22,8 +20,7 @@ from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Pl
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.jobs import scheduled
 from tests.support.clients.browser import Browser
-from tests.support.fakes.dashboard_cluster import DashboardServer, a_recent_cluster, running_dashboard
-from tests.support.hosts.namespaces import loopback_host
+from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
 
 pytestmark = pytest.mark.needs("chromium", "root", "net")
 
@@ -71,23 +68,6 @@ def populate(cluster: ToyCluster) -> None:
     cluster.put(Certificate(host="shop.example.com", chain=b"", sealed_key=b"", **times))
     error = f'shop.yaml:6:7: unknown key "{MARKUP}" in {"a1" * 40}'
     cluster.submit(ReportSource(name="main", seen="6" * 40, error=error, error_code="spec.key.unknown"))
-
-
-@pytest.fixture(scope="module")
-def shared_browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    """Run the browser and the dashboards on their own host. Chromium aborts requests when other tests add interfaces."""
-    with loopback_host() as host, pytest.MonkeyPatch.context() as patch:
-        start = DashboardServer.start
-        patch.setattr(DashboardServer, "start", lambda server: host.call(lambda: start(server)))
-        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter) as browser:
-            yield browser
-
-
-@pytest.fixture
-def browser(shared_browser: Browser) -> Browser:
-    """Provide the browser without the previous test's page, which reports errors since its server has stopped."""
-    shared_browser.reset()
-    return shared_browser
 
 
 def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:

@@ -10,9 +10,10 @@ from contextlib import contextmanager
 from typing import Any
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
-from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
+from stackd.api.control.service import HISTORY, LOGS, SCALE, WHO, LogsRequest, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
 from stackd.api.control.stats import STATS_HISTORY, StatsHistory
+from stackd.api.control.urls import URLS
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import CallerView, LogLineView, ServiceView
@@ -25,6 +26,7 @@ from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager import views
 from stackd.manager.control.dashboard import DashboardHandlers
+from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
@@ -32,6 +34,7 @@ from stackd.manager.core.lookup import find_node
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.revisions import history
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.builders.engine import TEST_USER, ToyCluster
@@ -109,6 +112,14 @@ class DashboardServer:
             LogLineView(at=at, task=f"{request.name}.1", node="host1", stream="stderr", line=line) for line in self._lines
         )
         await asyncio.Event().wait()
+
+    @handles(HISTORY)
+    async def history(self, request, caller):
+        return Revisions(items=history(self.view, request.source, passed=request.passed))
+
+    @handles(URLS)
+    async def urls(self, request, caller):
+        return await ServiceHandlers(self, None).urls(request, caller)
 
     @handles(STATS_HISTORY)
     async def stats_history(self, request, caller):

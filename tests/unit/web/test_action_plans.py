@@ -3,8 +3,10 @@
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.plans import PLAN_SOURCE
+from stackd.base.errors import StackdError
 from stackd.web.action_plans import plan_action
 from stackd.web.actions import ACTIONS, ActionParams
 from tests.support.builders.live_manager import ANN, play
@@ -32,6 +34,7 @@ async def two_releases(manager):
         ("restart", "downtime"),
         ("rollback", "image: app:2 -> app:1"),
         ("revision", "~ shop_web image: app:2 -> app:1"),
+        ("stop", "tasks: 0 started, 1 stopped"),
         ("drain", "tasks: 0 started, 1 stopped"),
     ],
 )
@@ -57,5 +60,18 @@ def test_every_action_has_a_plan_and_planning_changes_nothing():
         assert [action for action, plan in plans.items() if "- remove stack shop" in plan.lines] == ["prune"]
         assert plans["pause"].lines[0].startswith("refused: ")
         assert manager.view.version == version
+
+    play(story)
+
+
+def test_manager_refuses_a_rollback_if_a_release_arrives_after_the_last_plan():
+    async def story(manager):
+        source, cluster = await two_releases(manager)
+        plan = await plan_action(cluster, "revision", PARAMS)
+        await source.push({"shop.yaml": app("app:3")})
+        with pytest.raises(StackdError):
+            await cluster.call(*ACTIONS["revision"](replace(PARAMS, plan=plan.digest)))
+        plan = await plan_action(cluster, "revision", PARAMS)
+        assert (await cluster.call(*ACTIONS["revision"](replace(PARAMS, plan=plan.digest)))).changed
 
     play(story)

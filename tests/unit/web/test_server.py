@@ -78,6 +78,11 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
         assert (status, json.loads(answer)["leader"]) == (200, "main")
         assert http_request(f"{address}{home}do/dance", b"{}", **action_headers)[0] == 404
         assert http_request(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
+        for wrong in ({"X_Stackd_Csrf": ""}, {"Origin": "http://shop.example.com"}):
+            assert http_request(f"{address}{home}sign-out", b"{}", **action_headers | wrong)[0] == 403
+        assert http_request(f"{address}{home}sign-out", b"{}", **action_headers) == (200, ["{}"], "stackd=")
+        assert http_request(f"{address}{home}watch", Cookie=cookie)[0] == 403
+        assert http_request(f"{address}{home}do/sync", b"{}", **action_headers)[0] == 403
 
     with Daemon(path, FakeHandlers()):
         asyncio.run(browse())

@@ -46,7 +46,8 @@ def ui(ctx: click.Context, invocation: Invocation, port: int, no_browser: bool) 
 async def _serve(invocation: Invocation, port: int, *, opens: bool) -> None:
     from stackd.web.server import LIFETIME_SECONDS, serve_dashboard
 
-    async with serve_dashboard(invocation.daemon, port) as url:
+    context = invocation.context_file()  # None for a token, which must not be shown
+    async with serve_dashboard(invocation.daemon, port, cluster_name=context.stem if context else "") as url:
         click.echo(f"Dashboard: {url}\nThe link works once and expires in five minutes. Press Ctrl-C to stop.")
         if opens:
             await asyncio.to_thread(webbrowser.open, url)

@@ -2,7 +2,8 @@
 
 import { h, patch } from './dom.js';
 import { planDetails } from './forecasts.js';
-import { csrf, state } from './store.js';
+import { post } from './requests.js';
+import { state } from './store.js';
 import { shortHash } from './format.js';
 
 const RANK = { viewer: 0, deployer: 1, admin: 2 };
@@ -26,7 +27,7 @@ const ACTIONS = {
     label: 'Approve…',
     role: 'deployer',
     cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
-    title: ({ commit }) => `Deploy ${shortHash(commit ?? '')}?`,
+    title: ({ source, commit }) => `Deploy ${shortHash(commit ?? '')} to ${source}?`,
     note: 'The changes are deployed as soon as their deployment windows allow.',
   },
   follow: {
@@ -54,6 +55,25 @@ const ACTIONS = {
     role: 'deployer',
     cli: ({ service }) => `stackd service update ${service} --force`,
     title: ({ service }) => `Restart ${service}?`,
+  },
+  stop: {
+    label: 'Stop…',
+    role: 'deployer',
+    cli: ({ stack, service }) => `stackd stop ${stack ?? service}`,
+    title: ({ stack, service }) => `Stop ${stack ?? service}?`,
+    note: 'Its data is kept.',
+  },
+  start: {
+    label: 'Start…',
+    role: 'deployer',
+    cli: ({ stack, service }) => `stackd start ${stack ?? service}`,
+    title: ({ stack, service }) => `Start ${stack ?? service}?`,
+  },
+  run: {
+    label: 'Run now…',
+    role: 'deployer',
+    cli: ({ service }) => `stackd run ${service}`,
+    title: ({ service }) => `Run ${service} now?`,
   },
   scale: {
     label: 'Scale…',
@@ -105,18 +125,6 @@ export function actionButton(name, params, label = ACTIONS[name].label) {
     },
     label,
   );
-}
-
-/** Send a request about an action. The result has `error` if it has failed. */
-async function post(path, body) {
-  const response = await fetch(path, {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() },
-    body: JSON.stringify(body),
-  }).catch(() => null);
-  if (!response) return { error: 'No response from the server.' };
-  const found = await response.json().catch(() => ({}));
-  return response.ok ? { lines: found.lines, digest: found.digest } : { error: found.message ?? 'The request was rejected.' };
 }
 
 function confirmAction(name, params) {

@@ -1,12 +1,15 @@
 // Entry point: renders the view selected by the URL hash on every update, and keeps the tab's title and icon current.
 
+import { deploymentView } from './deployment.js';
 import { h, patch } from './dom.js';
 import { eventsView } from './events.js';
 import { historyView } from './history.js';
+import { deploymentHref } from './links.js';
 import { namesView } from './names.js';
 import { nodesView } from './nodes.js';
 import { overviewView } from './overview.js';
 import { clusterStatus } from './problems.js';
+import { post } from './requests.js';
 import { stackView } from './stack.js';
 import { cluster, connect, state } from './store.js';
 import { volumesView } from './volumes.js';
@@ -20,15 +23,16 @@ const VIEWS = {
   history: ['History', historyView],
   events: ['Events', eventsView],
   stack: ['', stackView],
+  deployment: ['', deploymentView],
 };
 
 const ui = {
-  only: '',
   kind: '',
   find: '',
   highlighted: '',
   pair: null,
   open: new Set(),
+  results: new Map(),
   set(values) {
     Object.assign(this, values);
     scheduleRender();
@@ -39,7 +43,27 @@ const ui = {
   },
 };
 
-const route = () => location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
+const path = () => location.hash.replace(/^#\/?/, '').split('?')[0];
+let lastPath = path();
+
+function route() {
+  try {
+    return path().split('/').map(decodeURIComponent);
+  } catch {
+    return ['']; // a malformed escape
+  }
+}
+
+/** Return the name of the context or the host through which the user reaches the cluster, or else the start of its ID. */
+const clusterName = () =>
+  state.me.cluster || (/^(localhost|[\d.]+|\[.*)$/.test(location.hostname) ? (cluster().cluster_id ?? '').slice(0, 8) : location.hostname);
+
+async function signOut() {
+  const { error } = await post('sign-out');
+  if (error && !state.authError) alert(`Could not sign out. ${error}`);
+  else location.replace('/');
+}
+
 const RENDER_INTERVAL = 250; // minimum ms between renders for server updates; user input renders on the next frame
 let frameRequest = 0,
   renderTimer = 0,
@@ -71,7 +95,7 @@ function updateTitle() {
   const { status, text } = state.live === 'lost' ? { status: 'idle', text: 'No connection' } : clusterStatus();
   document.documentElement.dataset.status = status;
   if (lastStatus === text) return;
-  document.title = `${text} · stackd`;
+  document.title = `${text} · ${clusterName()} · stackd`;
   document.querySelector('link[rel=icon]').href = `icons/${status}.svg`;
   if (lastStatus) document.getElementById('announcement').textContent = text;
   lastStatus = text;
@@ -79,7 +103,7 @@ function updateTitle() {
 
 function header(current) {
   return [
-    h('a.home', { href: '#/', title: 'Cluster ' + cluster().cluster_id }, 'stackd'),
+    h('a.home', { href: '#/', title: 'Cluster ' + cluster().cluster_id }, 'stackd ', h('b', {}, clusterName())),
     h(
       'nav',
       { 'aria-label': 'Views' },
@@ -103,7 +127,7 @@ function header(current) {
             ]
           : [icon('idle'), state.live],
     ),
-    h('p.me', { title: 'Role: ' + state.me.role }, state.me.name),
+    h('p.me', { title: 'Role: ' + state.me.role }, state.me.name, ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
   ];
 }
 
@@ -118,8 +142,8 @@ function openSearch() {
     ...[...new Set([...state.volumes.values()].map((volume) => volume.name))].map((name) => [name, 'volume', '#/volumes']),
     ...[...state.revisions.values()].map((revision) => [
       `${revision.commit.slice(0, 7)} ${revision.subject}`,
-      'commit',
-      '#/history',
+      `commit ${revision.source}`,
+      deploymentHref(revision),
     ]),
   ];
   let text = '';
@@ -150,7 +174,7 @@ function openSearch() {
           'ul.found',
           {},
           found.map(([name, kind, href]) =>
-            h('li', { key: kind + name }, h('a', { href, onclick: () => dialog.close() }, name, h('span.muted', {}, kind))),
+            h('li', { key: name + href }, h('a', { href, onclick: () => dialog.close() }, name, h('span.muted', {}, kind))),
           ),
         ),
       ),
@@ -162,10 +186,17 @@ function openSearch() {
 }
 
 addEventListener('hashchange', () => {
+  if (path() === lastPath) return render(); // a filter has changed, and keeps the focus
+  lastPath = path();
+  ui.results.clear();
   render();
   scrollTo(0, 0);
   document.getElementById('main').focus({ preventScroll: true });
 });
+document.querySelector('.skip').onclick = (event) => {
+  event.preventDefault(); // the hash selects the view
+  document.getElementById('main').focus();
+};
 addEventListener('keydown', (event) => {
   if (
     event.key.toLowerCase() !== 'k' ||

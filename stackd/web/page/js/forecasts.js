@@ -2,18 +2,12 @@
 
 import { h, patch } from './dom.js';
 import { ago } from './format.js';
-
-/** Fetch a prediction. The result has `error` if there is none. */
-async function predict(path, query) {
-  const response = await fetch(`${path}?${new URLSearchParams(query)}`).catch(() => null);
-  const found = await response?.json().catch(() => null);
-  return response?.ok && found ? found : { error: found?.message ?? 'No response from the server.' };
-}
+import { get } from './requests.js';
 
 const pending = (found) =>
   !found ? h('p.muted', {}, 'Planning…') : found.error && h('p.error-message', {}, `No plan: ${found.error}`);
 
-export const planDetails = (plan) => pending(plan) || h('div.scroll', {}, h('pre', {}, plan.lines.join('\n') || 'No changes.'));
+export const planDetails = (plan) => pending(plan) || h('pre.evidence', {}, plan.lines.join('\n') || 'No changes.');
 
 const lossDetails = (loss) =>
   pending(loss) ||
@@ -49,6 +43,6 @@ async function openLoss(node) {
   show();
   dialog.showModal();
   const form = dialog.firstChild,
-    loss = await predict('node-loss', { node });
+    loss = await get('node-loss', { node });
   if (dialog.firstChild === form) show(loss);
 }

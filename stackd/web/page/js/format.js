@@ -54,6 +54,7 @@ const SHAPES = {
   ok: ['circle', 'M4.6 8.3l2.3 2.3 4.5-5'],
   progress: ['circle', 'M4.5 8h6.4M8.4 5.4L11 8l-2.6 2.6'],
   idle: ['circle', 'M5 8h6'],
+  decision: ['M8 0l8 8-8 8-8-8z', 'M6.4 5.8v4.4M9.6 5.8v4.4'],
   warn: ['M8 .8l7.4 13.6H.6z', 'M8 5.6v4M8 11.9v.3'],
   bad: ['M5 1h6l4 4v6l-4 4H5l-4-4V5z', 'M5.3 5.3l5.4 5.4M10.7 5.3l-5.4 5.4'],
 };
@@ -79,10 +80,11 @@ export const STATUS_CLASS = {
   converged: 'ok',
   rolling: 'progress',
   rolled_back: 'warn',
-  superseded: 'idle',
+  refused: 'bad',
+  passed: 'ok',
 };
 
-export const badge = (word) => h('span.badge.' + STATUS_CLASS[word], {}, icon(STATUS_CLASS[word]), word.replaceAll('_', ' '));
+export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
 
 /** Render a short text with the icon of its status. */
 export const labelled = (status, ...text) => h('span.labelled', {}, icon(status), h('span', {}, text));
@@ -95,7 +97,7 @@ export const table = (headings, rows) =>
   rows.length > 0 &&
   h(
     'div.scroll',
-    {},
+    { tabindex: 0 },
     h(
       'table',
       {},
@@ -174,7 +176,8 @@ export const principalName = (principal) =>
 /** Return a revision's commit author without the email address, or else the user who deployed it. */
 export const authorOf = (revision) => revision.author.replace(/ <.*@.*>$/, '') || principalName(revision.principal);
 
-export const revisionOf = (commit) => commit && [...state.revisions.values()].find((revision) => revision.commit === commit);
+export const revisionOf = (commit, source) =>
+  [...state.revisions.values()].find((revision) => revision.commit === commit && revision.source === source);
 /** Return the latest revision that changed any of the named services. */
 export const lastRevisionOf = (names) =>
   [...state.revisions.values()]

@@ -2,14 +2,19 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
+import { filterMenus, sourcePasses } from './filters.js';
+import { deploymentLink } from './links.js';
 import { field } from './problems.js';
 import { state } from './store.js';
 import { ago, authorOf, badge, duration, shortHash } from './format.js';
 
 export function historyView(ui) {
-  const revisions = [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  const revisions = [...state.revisions.values()]
+    .filter((revision) => sourcePasses(revision.source))
+    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
   const before = revisions.slice(1).find((revision) => revision.source === revisions[0].source) ?? revisions[1];
-  const [to, from] = ui.pair ?? [revisions[0]?.id, before?.id];
+  const isListed = (id) => revisions.some((revision) => revision.id === id);
+  const [to, from] = ui.pair?.every(isListed) ? ui.pair : [revisions[0]?.id, before?.id];
   const pick = (which, id) => ui.set({ pair: which ? [to, id] : [id, from] });
   const radio = (which, revision) =>
     h('input', {
@@ -19,9 +24,10 @@ export function historyView(ui) {
       'aria-label': `Compare ${which ? 'from' : 'to'} ${shortHash(revision.commit)}`,
       onchange: () => pick(which, revision.id),
     });
-  if (!revisions.length) return [h('h1', { key: 'none' }, 'History'), h('p', { key: 'why' }, 'Nothing has been deployed yet.')];
+  const title = h('header.title', { key: 'title' }, h('h1', {}, 'History'), filterMenus('environment', 'source'));
+  if (!revisions.length) return [title, h('p', { key: 'why' }, 'No recent deployments.')];
   return [
-    h('header.title', { key: 'title' }, h('h1', {}, 'History')),
+    title,
     h(
       'div.columns.even',
       { key: 'columns' },
@@ -48,8 +54,8 @@ export function historyView(ui) {
                 h(
                   'div',
                   {},
-                  h('p', {}, h('code', {}, shortHash(revision.commit)), ' ', revision.subject),
-                  h('p.muted', {}, revision.source && `${revision.source}: `, authorOf(revision), ', ', ago(revision.deployed_at)),
+                  h('p', {}, deploymentLink(revision), ' ', revision.subject),
+                  h('p.muted', {}, h('b', {}, revision.source || 'by hand'), ': ', authorOf(revision), ', ', ago(revision.deployed_at)),
                 ),
                 h(
                   'div',

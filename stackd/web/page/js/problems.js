@@ -2,16 +2,24 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
+import { deploymentHref, deploymentLink } from './links.js';
 import { problems, state } from './store.js';
 import { whyButton } from './why.js';
 import { ago, authorOf, icon, plural, revisionOf, shortHash, tag, withCode } from './format.js';
 
 export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
 
+const DECISIONS = ['approval', 'canary', 'held-back'];
+const severityOf = (problem) => (DECISIONS.includes(problem.kind) ? 'decision' : problem.level === 'act' ? 'bad' : 'warn');
+
+/** Return the failures ('bad'), the decisions ('decision') or the warnings ('warn'). */
+export const problemsOf = (severity) => problems().filter((problem) => severityOf(problem) === severity);
+
 /** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
 export function clusterStatus() {
   const stacks = [...state.stacks.values()];
-  const urgent = problems().filter((problem) => problem.level === 'act').length;
+  const urgent = problemsOf('bad').length;
+  const decisions = problemsOf('decision').length;
   const failed = failedReleases().length;
   const unhealthy = stacks.filter((stack) => stack.health === 'degraded' || stack.health === 'failed').length;
   const rolling = [...state.services.values()].filter(isRolling).length;
@@ -21,11 +29,14 @@ export function clusterStatus() {
   if (urgent) return { status: 'bad', text: `${plural(urgent, 'problem needs', 'problems need')} attention` };
   if (failed) return { status: 'warn', text: `${plural(failed, 'release has', 'releases have')} failed` };
   if (unhealthy) return { status: 'warn', text: `${are(unhealthy)} degraded` };
+  if (decisions) return { status: 'decision', text: `${plural(decisions, 'decision is', 'decisions are')} waiting` };
   if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
   if (starting) return { status: 'progress', text: `${are(starting)} progressing` };
   if (differ) return { status: 'warn', text: `${are(differ)} out of sync` };
   if (problems().length) return { status: 'warn', text: plural(problems().length, 'warning') };
   if (!stacks.length) return { status: 'idle', text: 'Nothing is deployed yet' };
+  const stopped = stacks.filter((stack) => stack.health === 'stopped').length;
+  if (stopped) return { status: 'idle', text: `${are(stopped)} stopped` };
   return { status: 'ok', text: 'All stacks are healthy' };
 }
 
@@ -42,7 +53,7 @@ export function failedReleases() {
 
 export const releaseCard = (revision) =>
   h(
-    'article.problem',
+    'article.problem.warn',
     { key: revision.id },
     icon('warn'),
     h(
@@ -51,11 +62,11 @@ export const releaseCard = (revision) =>
       h(
         'h3',
         {},
-        h('a', { href: '#/history' }, `Release ${shortHash(revision.commit)} ${revision.result === 'failed' ? 'failed' : 'was rolled back'}`),
+        h('a', { href: deploymentHref(revision) }, `Release ${shortHash(revision.commit)} ${revision.result === 'failed' ? 'failed' : 'was rolled back'}`),
         h('span.muted', {}, ago(revision.finished_at ?? revision.deployed_at, '')),
       ),
       h('p', {}, revision.message),
-      h('p.muted', {}, revision.subject && [h('q', {}, revision.subject), ' '], 'by ', authorOf(revision)),
+      h('p.muted', {}, revision.subject && [h('q', {}, revision.subject), ' '], 'by ', authorOf(revision), revision.source && `, in ${revision.source}`),
     ),
   );
 
@@ -85,13 +96,13 @@ const PROBLEM_ACTIONS = {
 export function problemCard(problem, inServiceView = false) {
   const service = state.services.get(problem.subject),
     source = state.sources.get(problem.subject) ?? state.sources.get(state.stacks.get(problem.stack)?.source);
-  const change = service && revisionOf(problem.revision);
+  const change = service && problem.kind !== 'by-hand' && revisionOf(problem.revision, state.stacks.get(service.stack)?.source);
   const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
   const params = { service: service?.name, source: source?.name, commit: source?.awaits };
-  const severity = problem.level === 'act' ? 'bad' : 'warn';
+  const severity = severityOf(problem);
   const actions = problem.kind === 'failing' && !problem.follows_update ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
   return h(
-    'article.problem.' + problem.level,
+    'article.problem.' + severity,
     { key: `${problem.kind} ${problem.subject} ${problem.what}` },
     icon(severity),
     h(
@@ -114,7 +125,7 @@ export function problemCard(problem, inServiceView = false) {
           'p.muted.changed-in',
           {},
           'Changed in ',
-          h('code', {}, shortHash(change.commit)),
+          deploymentLink(change),
           ' by ',
           authorOf(change),
           fields.length > 0 && [': ', fields.map(field)],

@@ -2,12 +2,16 @@
 // changed it.
 
 import { actionButton } from './actions.js';
+import { definition } from './definition.js';
 import { h } from './dom.js';
+import { deploymentLink, externalLink, forgeLink } from './links.js';
 import { logPane } from './logs.js';
 import { routeTable } from './names.js';
 import { rollout } from './overview.js';
 import { field, isRolling, problemSection } from './problems.js';
+import { loaded } from './requests.js';
 import { cluster, slotsByService, state } from './store.js';
+import { topology } from './topology.js';
 import { usagePane } from './usage.js';
 import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
@@ -19,9 +23,9 @@ import {
   lastRevisionOf,
   plural,
   runTimes,
-  shortHash,
   slotStatus,
   squares,
+  table,
   tag,
   unscopedName,
 } from './format.js';
@@ -36,7 +40,8 @@ export function stackView(ui, name, only) {
       h('p', { key: 'back' }, h('a', { href: '#/' }, 'Back to all stacks')),
     ];
   const names = shown.map((service) => service.name),
-    service = only && shown[0];
+    service = only && shown[0],
+    target = only ? { service: only } : { stack: name };
   const routes = (cluster().names ?? []).filter((route) => names.includes(route.service));
   const volumes = [...state.volumes.values()].filter((volume) => volume.used_by.some((task) => names.includes(serviceOf(task))));
   const subjects = new Set([...names, ...routes.flatMap((route) => [route.name, route.name.split('/')[0]]), ...volumes.map((volume) => volume.name)]);
@@ -44,7 +49,8 @@ export function stackView(ui, name, only) {
     h(
       'header.title',
       { key: 'title' },
-      h('h1', {}, only ? unscopedName(service) : name),
+      h('h1', {}, only ? [h('a', { href: '#/stack/' + name }, name), ' / ', unscopedName(service)] : name),
+      stack.environment && h('span.environment', {}, stack.environment),
       badge(only ? service.health : stack.health),
       stack.source && badge(stack.sync),
       h(
@@ -53,13 +59,16 @@ export function stackView(ui, name, only) {
         only
           ? [
               whyButton(only),
-              !service.runs && actionButton('restart', { service: only }),
+              runButton(service),
               service.mode === 'replicated' && actionButton('scale', { service: only }),
               actionButton('rollback', { service: only }),
             ]
           : stack.source && actionButton('sync', { source: stack.source }),
+        shown.some((each) => !each.stopped) && actionButton('stop', target),
+        shown.some((each) => each.stopped) && actionButton('start', target),
       ),
     ),
+    links(ui, stack, shown, routes),
     all.length > 1 &&
       h(
         'nav.tabs',
@@ -76,8 +85,10 @@ export function stackView(ui, name, only) {
         ),
       ),
     problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
+    !only && topology(shown, routes, volumes),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
+    !only && stack.rehearsals?.length > 0 && rehearsals(stack.rehearsals),
     h('section.wide.usage', { key: `usage ${name} ${only}`, ref: (el) => usagePane(el, name, only) }),
     h(
       'div.columns.even',
@@ -87,13 +98,39 @@ export function stackView(ui, name, only) {
         {},
         shown.some(isRolling) && h('section', { key: 'rolling' }, h('h2', {}, 'Rollouts'), shown.filter(isRolling).map(rollout)),
         cause(names),
-        shown.map((each) => slots(ui, each, shown.length > 1)),
+        shown.map((each) => slots(ui, each, !only)),
         placement(shown),
       ),
       h('section.logs', { key: 'logs ' + names, 'aria-label': 'Logs', ref: (el) => logPane(el, names) }),
     ),
   ];
 }
+
+const runButton = (service) => !service.stopped && actionButton(service.runs ? 'run' : 'restart', { service: service.name });
+
+function links(ui, stack, services, routes) {
+  const version = JSON.stringify([services.map((one) => [one.version, one.running]), routes.map((one) => [one.served, one.https])]);
+  const urls = loaded(ui, 'urls', { stack: stack.name }, version)?.items ?? [];
+  const running = { source: stack.source, commit: stack.revision };
+  return h(
+    'p.links',
+    { key: 'links' },
+    stack.revision && h('span', {}, 'Deployment ', deploymentLink(running), stack.source && ` from ${stack.source}`),
+    forgeLink(running),
+    urls.filter((one) => one.served && services.some((service) => service.name === one.service)).map((one) => externalLink(one.url)),
+  );
+}
+
+const rehearsals = (list) =>
+  h(
+    'section.wide',
+    { key: 'rehearsals' },
+    h('h2', {}, 'Last rehearsals'),
+    table(
+      ['Version', 'Started', 'Result'],
+      list.map((one) => [one.ref || 'as deployed', ago(one.started_at), [badge(one.state), one.message]]),
+    ),
+  );
 
 function cause(names) {
   const revision = lastRevisionOf(names);
@@ -106,7 +143,7 @@ function cause(names) {
       h(
         'p',
         {},
-        h('code', {}, shortHash(revision.commit)),
+        deploymentLink(revision),
         ' ',
         revision.subject && [h('q', {}, revision.subject), ' '],
         'by ',
@@ -150,9 +187,10 @@ function slots(ui, service, named) {
         h('span.newer', {}, ' (a newer image is available for this tag)'),
     ),
     service.runs && runTimes(service.runs),
+    named && h('p.actions', {}, runButton(service)),
     h(
       'div.scroll',
-      {},
+      { tabindex: 0, hidden: !list.length },
       h(
         'table',
         {},
@@ -168,6 +206,7 @@ function slots(ui, service, named) {
         list.map(([slot, tasks]) => slotRows(ui, service, slot, tasks)),
       ),
     ),
+    definition(ui, service),
   );
 }
 

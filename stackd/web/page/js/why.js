@@ -2,6 +2,7 @@
 
 import { h, patch } from './dom.js';
 import { ago, shortHash, table, withCode } from './format.js';
+import { get } from './requests.js';
 
 /** Return a button that opens the "Why?" dialog for a service. */
 export const whyButton = (name) => h('button', { key: 'why', type: 'button', onclick: () => open(name) }, 'Why?');
@@ -22,9 +23,8 @@ async function open(name) {
     );
   show(h('p', {}, 'Loading…'));
   dialog.showModal();
-  const response = await fetch('why?name=' + encodeURIComponent(name)).catch(() => null);
-  const found = await response?.json().catch(() => null);
-  if (!response?.ok) return show(h('p.error-message', { role: 'alert' }, found?.message ?? 'No response from the server.'));
+  const found = await get('why', { name });
+  if (found.error) return show(h('p.error-message', { role: 'alert' }, found.error));
   show(h('p', {}, withCode(found.sentence)), found.waiting.map(waiting), steps(found.steps));
 }
 

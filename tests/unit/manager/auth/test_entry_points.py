@@ -15,8 +15,19 @@ import pytest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import RECORD_ENGINE_REQUEST
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
-from stackd.api.control.service import EVENTS, INSPECT, LOGS, NETWORKS, EventsRequest, LogsRequest, NameRequest
+from stackd.api.control.service import (
+    EVENTS,
+    HISTORY,
+    INSPECT,
+    LOGS,
+    NETWORKS,
+    EventsRequest,
+    HistoryRequest,
+    LogsRequest,
+    NameRequest,
+)
 from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
+from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Streaming
 from stackd.base.errors import StackdError
@@ -58,19 +69,31 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, why, plan, node-loss",
-    "deployer": "sync, prune, approve, follow, revision, rollback, restart, scale, pause, resume",
+    "viewer": "watch, logs, usage, why, plan, node-loss, history, definition, urls",
+    "deployer": "sync, prune, approve, follow, revision, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
 DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "watch": (WATCH_DASHBOARD, Empty()),
     "logs": (LOGS, LogsRequest(name="x")),
     "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
+    "history": (HISTORY, HistoryRequest()),
+    "definition": (INSPECT, NameRequest(name="x")),
+    "urls": (URLS, UrlsRequest(stacks=("shop",))),
     "why": (WHY, WhyRequest(name="x")),
     "plan": (PLAN_SOURCE, PlanSourceRequest(source="x")),
     "node-loss": (PLAN_NODE_LOSS, PlanNodeLossRequest(node="x")),
 }
-DASHBOARD_FILES = {"/", "/door.js", "/favicon.ico", "/enter", "/{home}/", "/{home}/{name}", "/{home}/{folder}/{name}"}
+DASHBOARD_FILES = {
+    "/",
+    "/door.js",
+    "/favicon.ico",
+    "/enter",
+    "/{home}/sign-out",
+    "/{home}/",
+    "/{home}/{name}",
+    "/{home}/{folder}/{name}",
+}
 """The routes that don't call the cluster."""
 
 ROWS_OF = {

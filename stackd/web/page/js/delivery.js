@@ -1,0 +1,124 @@
+// The way of commits to production: sources in the order of promotion, and stacks against environments.
+
+import { actionButton } from './actions.js';
+import { h, memo } from './dom.js';
+import { filterMenus, sourcePasses, stackPasses } from './filters.js';
+import { ago, badge, labelled, revisionOf, squares } from './format.js';
+import { deploymentLink } from './links.js';
+import { slotsByService, state } from './store.js';
+
+/** Return the names of the sources that a commit passes on its way to the source `name`, ending with that one. */
+function wayTo(name) {
+  const way = [name];
+  for (let after; (after = state.sources.get(way[0])?.after) && !way.includes(after); ) way.unshift(after);
+  return way;
+}
+
+/** Return the sources, grouped by the one at which their commits start, each group in the order of promotion. */
+export function pipelines() {
+  const sources = [...state.sources.values()].sort((a, b) => wayTo(a.name).length - wayTo(b.name).length);
+  return [...Map.groupBy(sources, (source) => wayTo(source.name)[0]).values()].sort((a, b) => b.length - a.length);
+}
+
+export function sourcesSection() {
+  const shown = pipelines().filter((sources) => sources.some((source) => sourcePasses(source.name)));
+  return shown.length > 0 && h('section', { key: 'sources' }, h('h2', {}, 'Sources'), h('div.pipelines', {}, shown.map(pipeline)));
+}
+
+export const pipeline = (sources) => h('ol.pipeline', { key: sources[0].name }, sources.map(stage));
+
+function stage(source) {
+  const revision = revisionOf(source.label, source.name);
+  return h(
+    'li',
+    { key: source.name },
+    h(
+      'div.bar',
+      {},
+      h('h3', { title: source.location }, source.after && h('span.muted', {}, source.after, ' → '), source.name),
+      actionButton('sync', { source: source.name }, 'Sync now'),
+    ),
+    h('p', {}, deploymentLink({ source: source.name, commit: source.label }) || 'No commit recorded', ' ', revision?.subject),
+    h('p.muted', {}, source.label && source.state && badge(source.state), 'Last polled: ', ago(source.seen_at)),
+    gates(source).map(([status, ...text]) => h('p.gate', {}, labelled(status, text))),
+  );
+}
+
+const until = (at) => at && ` until ${new Date(at).toLocaleString([], { dateStyle: 'short', timeStyle: 'short' })}`;
+
+/** List what stands between a source and its newest commit, each as a status and a text. */
+function gates(source) {
+  const link = (commit, name = source.name) => deploymentLink({ source: name, commit });
+  const { promotion } = source;
+  const waits = Map.groupBy(source.waits ?? [], (wait) => wait.reason);
+  const canaries = [...state.services.values()].filter(
+    (service) => service.rollout?.canary?.tasks.length && state.stacks.get(service.stack)?.source === source.name,
+  );
+  return [
+    source.error && ['bad', 'The last sync failed'],
+    source.suspended && ['idle', 'Suspended', until(source.suspended.until)],
+    source.hold && ['warn', 'Rolled back from ', link(source.hold.commit)],
+    promotion?.commit && [
+      ['healthy', 'rolling'].includes(promotion.state) ? 'progress' : 'warn',
+      link(promotion.commit, promotion.after),
+      promotion.until ? [' must stay healthy in ', promotion.after, until(promotion.until)] : `: ${promotion.state} in ${promotion.after}`,
+    ],
+    source.awaits && ['decision', link(source.awaits), ' needs approval'],
+    waits.has('window') && ['idle', 'Waits for a deployment window', until(waits.get('window')[0].until)],
+    waits.has('image') && ['progress', 'Waits for the image ', waits.get('image')[0].image],
+    ...canaries.map(({ name, rollout: { canary } }) => [
+      canary.phase === 'waiting' ? 'decision' : 'progress',
+      `Canary of ${name}: ${canary.phase}`,
+    ]),
+  ].filter(Boolean);
+}
+
+/** Return a stack's name without the suffix of its environment. */
+function baseName(stack) {
+  const suffix = state.sources.get(stack.source)?.suffix;
+  return stack.preview?.stack ?? (suffix && stack.name.endsWith(suffix) ? stack.name.slice(0, -suffix.length) : stack.name);
+}
+
+export function stacksSection() {
+  const stacks = [...state.stacks.values()].filter(stackPasses).sort((a, b) => a.name.localeCompare(b.name, [], { numeric: true }));
+  const services = Map.groupBy(state.services.values(), (service) => service.stack);
+  const staged = stacks.filter((stack) => stack.environment),
+    others = stacks.filter((stack) => !stack.environment);
+  const cell = (stack) => stackCell(stack, services.get(stack.name) ?? []);
+  const amount = stacks.length < state.stacks.size ? `${stacks.length} of ${state.stacks.size}` : stacks.length;
+  return h(
+    'section',
+    { key: 'stacks', 'aria-label': 'Stacks' },
+    h('div.bar', {}, h('h2', {}, 'Stacks ', h('span.muted', {}, amount)), filterMenus('environment', 'source', 'health')),
+    staged.length > 0 && matrix(staged, cell),
+    others.length > 0 && h('div.stacks.tiles', { key: 'others' }, staged.length > 0 && h('p.muted', {}, 'No environment'), others.map(cell)),
+    !stacks.length && state.stacks.size > 0 && h('p', { key: 'none' }, 'No stack matches. ', h('a', { href: '#/' }, 'Clear the filters')),
+  );
+}
+
+function matrix(stacks, cell) {
+  const ordered = stacks.toSorted((a, b) => wayTo(a.source).length - wayTo(b.source).length);
+  const environments = [...new Set(ordered.map((stack) => stack.environment))];
+  const row = ([name, own]) =>
+    h('tr', { key: name }, environments.map((one) => h('td', { key: one }, own.filter((stack) => stack.environment === one).map(cell))));
+  return h(
+    'div.stacks.scroll',
+    { key: 'matrix' },
+    h(
+      'table',
+      { style: { '--columns': environments.length } },
+      h('thead', {}, h('tr', {}, environments.map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, [...Map.groupBy(stacks, baseName)].map(row)),
+    ),
+  );
+}
+
+const stackCell = (stack, services) =>
+  memo('stack ' + stack.name, [stack, baseName(stack), services.length, ...services, ...services.map((service) => slotsByService.get(service.name))], () =>
+    h(
+      'div.stack',
+      { key: stack.name },
+      h('div.bar', {}, h('h3', {}, h('a', { href: '#/stack/' + stack.name }, stack.name)), deploymentLink({ source: stack.source, commit: stack.revision })),
+      h('p', {}, badge(stack.health), stack.source && stack.sync !== 'synced' && badge(stack.sync), services.map((service) => squares(service))),
+    ),
+  );

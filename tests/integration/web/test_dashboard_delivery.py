@@ -1,0 +1,145 @@
+"""Tests of the pages that follow a commit to production, in Chromium against a simulated cluster."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.views import PlanView
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import RaiseLevel, ReportSource, UpdateNode
+from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
+from stackd.engine.state.environments import DeployEnvironment
+from stackd.engine.state.model import ENTRY_LABEL, Source
+from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
+from tests.support.builders.engine import BAD, a_spec, settings
+from tests.support.builders.jobs import scheduled
+from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
+from tests.support.needs import AXE
+
+pytestmark = pytest.mark.needs("chromium", "root", "net")
+
+OLD, NEW, TOOLS, BROKEN = (start * 5 for start in ("a7e2ec61", "90f62384", "c2db5470", "888569c3"))
+SUBJECTS = {OLD: "Cache the catalogue", NEW: "Add gift cards", TOOLS: "Add the wiki", BROKEN: "Upgrade the wiki"}
+SUFFIXES = {"staging": "-staging", "production": ""}
+TEXTS = "[...document.querySelectorAll('%s')].map(one => one.textContent)"
+
+
+def deploy(cluster, source, commit, stacks):
+    """Deploy a commit with these services for each stack."""
+    about = {"source": source, "label": commit, "author": "Ann", "subject": SUBJECTS[commit]}
+    parts = [cluster.deployment(*services, stack=name, **about) for name, services in stacks.items()]
+    environment = DeployEnvironment(name=source, suffix=SUFFIXES[source]) if source in SUFFIXES else parts[0].environment
+    reply = cluster.submit(replace(parts[0], stacks=tuple(one.stacks[0] for one in parts), environment=environment))
+    cluster.submit(ReportSource(name=source, seen=commit, revision=reply.revision))
+    cluster.rounds(20, SECOND)
+
+
+def shop(name):
+    data = Mount(type=MountType.VOLUME, source=f"{name}_data", target="/data")
+    needs = (Dependency(service="db"),)
+    return [
+        ("web", a_spec("shop:1"), settings(2, routes=(Route(host=f"{name}.example.com", port=80),), depends_on=needs)),
+        ("db", TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(data,))), settings()),
+        ("report", a_spec("shop:1"), scheduled("")),
+    ]
+
+
+def a_cluster(stacks):
+    """Build one stack, or several with staging, production, a waiting approval and a failed release."""
+    cluster = a_recent_cluster(2)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.submit(UpdateNode(id="node1", principal=SYSTEM, labels=((ENTRY_LABEL, "80:443"),)))
+    for name in ("production", "staging", "tools")[:stacks]:
+        fields = {"environment": name, "suffix": SUFFIXES[name]} if name in SUFFIXES else {}
+        cluster.put(Source(name=name, kind=SourceKind.GIT, location="git@git.example.com:ops/apps.git", **fields))
+    web = [("web", a_spec("app:1"), settings(2))]
+    others = ["api", "blog", *(f"app{number}" for number in range(stacks))][: max(0, stacks // 2 - 2)]
+    deploy(cluster, "production", OLD, {"shop": shop("shop")} | dict.fromkeys(others, web))
+    if stacks > 1:
+        deploy(cluster, "staging", NEW, {"shop-staging": shop("shop-staging")} | {f"{one}-staging": web for one in others})
+        deploy(cluster, "tools", TOOLS, {"wiki": web, "grafana": web})
+        deploy(cluster, "tools", BROKEN, {"wiki": [("web", a_spec(BAD), settings(2))], "grafana": web})
+        cluster.put(replace(cluster.view.sources.get("production"), after="staging", needs_approval=True))
+        cluster.submit(ReportSource(name="production", seen=NEW, revision=cluster.view.stacks.get("shop").revision))
+        cluster.rounds(5, SECOND)
+    return cluster
+
+
+def test_overview_separates_failures_from_decisions_and_filters_stacks_through_the_url(browser):
+    with running_dashboard(a_cluster(8)) as server:
+        browser.open(server.link(), "1 decision waiting")
+        (decision,) = browser.run(TEXTS % ".problem.decision h3")
+        assert "awaiting approval" in decision
+        assert "approval" not in str(browser.run(TEXTS % ".problem.bad"))
+        assert browser.run(TEXTS % ".pipeline:first-child a") == [NEW[:7], OLD[:7], NEW[:7]]
+        assert browser.run(TEXTS % ".stacks th") == ["staging", "production"]
+        assert browser.run(TEXTS % ".stacks tr:last-child a") == ["shop-staging", NEW[:7], "shop", OLD[:7]]
+
+        browser.run("document.querySelector('select').focus()")
+        browser.press("ArrowDown")
+        browser.wait_for("Stacks 3 of 8")
+        assert browser.run("[location.hash, document.activeElement.name]") == ["#/?environment=production", "environment"]
+        browser.visit("?source=tools&health=issues", "Stacks 1 of 8")
+        assert browser.run(TEXTS % ".stack h3") == ["wiki"]
+        browser.visit("?source=gone", "No stack matches")
+        assert SUBJECTS[OLD] not in browser.visit("history?source=staging", SUBJECTS[NEW])
+        assert browser.console == []
+
+
+def test_deployment_and_stack_pages_show_the_failure_the_commit_and_the_dependencies(browser):
+    cluster = a_cluster(8)
+    drill = Rehearsal(id="1", stack="shop", settings=RehearsalSettings(), principal=SYSTEM, started_at=cluster.now)
+    drill = replace(drill, state=RehearsalState.PASSED, finished_at=cluster.now)
+    cluster.put(replace(cluster.view.stacks.get("shop"), data=StackData(drill=drill)))
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Stacks")
+        assert "wiki_web." in browser.visit(f"deployment/tools/{BROKEN}", "Failed tasks")
+        assert browser.run("document.querySelector('.facts a').href") == f"https://git.example.com/ops/apps/commit/{BROKEN}"
+        browser.visit(f"deployment/production/{NEW}", "Approve…")
+        browser.visit(f"deployment/staging/{BROKEN}", "No deployment of")
+        browser.visit(f"deployment/staging/{NEW}", "Pulling images")
+        assert "passed" in browser.visit("stack/shop", "Last rehearsals")
+        assert sorted(browser.run(TEXTS % ".topology .visually-hidden")) == [", uses db", ", uses shop_data", ", uses web"]
+        browser.activate("Sign out")
+        browser.wait_for("To sign in")
+
+
+@pytest.mark.long
+@pytest.mark.needs("axe")
+@pytest.mark.parametrize("stacks", [1, 8, 200])
+def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browser, stacks, tmp_path):
+    """Leaves a screenshot of each page in `tmp_path`. `overview-1280-light.png` with 8 stacks is docs/page.png."""
+    views = {"": "Stacks"}
+    if stacks == 8:
+        views |= {f"deployment/tools/{BROKEN}": "Timeline", "stack/shop": "Placement", "history": "Result"}
+        views |= {"nodes": "2 nodes", "names": "Requests/s", "volumes": "Cluster state", "events": "Failures"}
+    serious = """axe.run({resultTypes: ['violations'], preload: false}).then(found => found.violations
+        .filter(one => ['serious', 'critical'].includes(one.impact)).map(one => `${one.id}: ${one.nodes[0].html}`))"""
+    found = []
+
+    def check(name):
+        for (width, height), scheme in itertools.product(((1280, 900), (390, 844)), ("light", "dark")):
+            browser.resize(width, height)
+            browser.prefer(scheme)
+            browser.screenshot(tmp_path / f"{name}-{width}-{scheme}.png", whole=False)
+            found.extend((name, width, scheme, one) for one in browser.run(serious))
+            assert browser.run("document.documentElement.scrollWidth <= innerWidth"), (name, width)
+
+    with running_dashboard(a_cluster(stacks), lines=["listening on port 80"]) as server:
+        browser.open(server.link(), f"Stacks {stacks}")
+        browser.run(f"{AXE.read_text()}; null")
+        for view, text in views.items():
+            browser.visit(view, text)
+            check(view.partition("/")[0] or "overview")
+        if stacks == 8:
+            server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), outline=("a long line " * 20,))
+            browser.visit("", "Stacks")
+            browser.activate("Approve…")
+            browser.wait_for("a long line")
+            check("dialog")
+    assert found == []
