@@ -35,6 +35,8 @@ class Notification:
     is_reminder: bool = False
     plan: tuple[str, ...] = ()
     """For an approval, the lines of the commit's plan."""
+    link: str = ""
+    """The commit's page in the dashboard."""
 
     @property
     def headline(self) -> str:
@@ -65,6 +67,7 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
     lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
     lines += [f"Commit: {one.commit[:COMMIT_DIGITS]}"] if one.commit else []
+    lines += [f"Details: {one.link}"] if one.link else []
     return lines
 
 

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Container, Iterable
 from dataclasses import replace
 from functools import cache, partial
 from typing import Protocol
+from urllib.parse import quote
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
@@ -86,7 +87,7 @@ class _Channel:
 
 class NotificationSender:
     """Sends notifications about problems to users, and commit statuses to git forges. `deliver` and `send` do that
-    with blocking calls, so `off_loop` runs them in threads. Commit statuses link to the `dashboard`, if it has a URL.
+    with blocking calls, so `off_loop` runs them in threads. Messages link to the `dashboard`, if it has a URL.
     """
 
     def __init__(
@@ -200,6 +201,7 @@ class NotificationSender:
         )
         for private, record in await with_plans(found.news, self._planner if is_due else None, self.controller):
             news = public_notification(private, mask_of(private.stack, record.source))
+            news = replace(news, link=self._link(record.source, news.commit))
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))
@@ -208,6 +210,11 @@ class NotificationSender:
             messages, keys = zip(*items, strict=True)
             deliveries.append(attempts.deliver(target, keys, partial(self._notify_target, target, channel, messages)))
         return await asyncio.gather(*deliveries)
+
+    def _link(self, source: str, commit: str) -> str:
+        """Return the URL of the dashboard's page for a commit, or "" without a commit or a shared dashboard."""
+        url = self._dashboard()
+        return f"{url}#/deployment/{quote(source, safe='')}/{quote(commit, safe='')}" if url and commit else ""
 
     def _mask_of(self, stack: str, source: str) -> Mask:
         """Return the mask for a message about a stack or, without one, about all stacks of a git source."""
@@ -232,7 +239,7 @@ class NotificationSender:
         token = forge_token(self._view, self._keys, source, outlets)
         forge = detect_forge(source.location, outlets.forge or "")
         status = public_status(status, self._mask_of("", source.name))
-        status = replace(status, link=f"{url}#/history") if (url := self._dashboard()) else status
+        status = replace(status, link=self._link(source.name, status.commit))
         post = build_status_request(forge, source.location, token, source.name, status, outlets.api)
         try:
             await guard_delivery(self._off_loop(self._send, post, credentials.authority))

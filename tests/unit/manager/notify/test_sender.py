@@ -377,7 +377,9 @@ def test_failing_chat_target_delays_neither_commit_statuses_nor_other_targets(ha
         await source.sync()
         await sender.reconcile()
         assert targets.posts[-1].body["description"] == "0 of 1 services converged; deploying shop_web"
-        assert (targets.posts[-1].body["target_url"], clock.now() - began < 20 * SECOND) == ("https://ui/#/history", True)
+        _, failed, rolling = (f"https://ui/#/deployment/main/{commit}" for commit in source.commits)
+        assert targets.news[0].link == failed
+        assert (targets.posts[-1].body["target_url"], clock.now() - began < 20 * SECOND) == (rolling, True)
         await asyncio.sleep(60)
 
     play(story, FaultyNode())
