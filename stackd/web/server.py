@@ -202,7 +202,10 @@ async def _run_as_planned(session: BrowserSession, action: str, params: ActionPa
     """Run an action unless its plan has changed. The manager checks an approval's plan itself."""
     if params.plan and action != "approve" and (await plan_action(session.cluster, action, params)).digest != params.plan:
         raise Refused("plan.stale", "nothing was done, because the effect has changed", hint="review the new plan")
-    return await session.cluster.call(*ACTIONS[action](params))
+    result = await session.cluster.call(*ACTIONS[action](params))
+    if action == "follow":  # the next poll might find another commit than the planned one
+        await session.cluster.call(*ACTIONS["sync"](params))
+    return result
 
 
 async def _current_user(session: BrowserSession) -> dict[str, str]:

@@ -33,7 +33,7 @@ const ACTIONS = {
   follow: {
     label: 'Resume source…',
     role: 'deployer',
-    cli: ({ source }) => `stackd source resume ${source}`,
+    cli: ({ source }) => `stackd source resume ${source} && stackd sync ${source}`,
     title: ({ source }) => `Resume syncing ${source}?`,
   },
   rollback: {
