@@ -1,12 +1,12 @@
 """stackd makes a cluster of container hosts run exactly what a git repository says."""
 
-import importlib
-
 __version__ = "1.1.0.dev0"
 
 
 def __getattr__(name: str) -> object:
     """Import the client at its first use, so that other processes don't pay for it. `__init__.pyi` has the types."""
     if name in ("ApplyResult", "Client", "ClientError"):
+        import importlib
+
         return getattr(importlib.import_module("stackd.client"), name)
     raise AttributeError(f"module 'stackd' has no attribute {name!r}")
