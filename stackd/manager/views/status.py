@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from stackd.api.views import EventView, StatusView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Event
-from stackd.engine.state.stack_data import is_rehearsal_copy
+from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
@@ -50,9 +50,8 @@ def status_view(
     names = show.part("the host names", lambda: name_views(view, show.activity, show.now, overview.services))
     backups = show.part("the backups", lambda: backup_views(view))
     problems = list_problems(show, overview, sources)
-    summary = summarize_status(
-        tuple(one for one in stacks if not is_rehearsal_copy(view, one.name)), sources, problems, held_back
-    )
+    copy = rehearsal.copy if (rehearsal := latest_rehearsal(view)) is not None else None
+    summary = summarize_status(tuple(one for one in stacks if one.name != copy), sources, problems, held_back)
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,
