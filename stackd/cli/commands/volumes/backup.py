@@ -59,6 +59,7 @@ def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
 
 @backup.command(epilog=example("stackd backup skip shop"))
 @click.argument("stack")
+@result_option
 @host_option
 @pass_invocation
 def skip(invocation: Invocation, stack: str) -> None:
@@ -68,7 +69,7 @@ def skip(invocation: Invocation, stack: str) -> None:
     """
     with invocation.daemon() as daemon:
         daemon.call(SKIP_BACKUP, StackRequest(name=stack))
-    click.echo(stack)
+    report(stack)
 
 
 @backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))
