@@ -103,6 +103,7 @@ from stackd.api.views import (
     VolumeView,
 )
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.levels import FEATURE_LEVEL
 
 SILENCE_SECONDS = 30.0
 """Maximum time that a fake response stream with nothing to send blocks a test."""
@@ -423,7 +424,9 @@ def a_service_plan(name: str = "shop_web", action: str = "update", **fields: Any
 
 def a_plan(*services: ServicePlanView, **fields: Any) -> PlanView:
     changes = any(service.action != "unchanged" for service in services)
-    return msgspec.structs.replace(PlanView(base_version=42, changes=changes, services=services, prune=()), **fields)
+    return msgspec.structs.replace(
+        PlanView(base_version=42, changes=changes, services=services, prune=(), known_level=FEATURE_LEVEL), **fields
+    )
 
 
 class MemoryStream:

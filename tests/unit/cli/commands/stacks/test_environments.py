@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.builders.planned_source import app
 from tests.support.builders.sources import write
+from tests.support.fakes.control_service import a_plan
 
 
 @pytest.fixture(autouse=True)
@@ -88,6 +89,7 @@ def test_unused_environment_override_file_is_reported_with_the_option_that_appli
 
 
 def test_apply_deploys_nothing_if_an_older_manager_would_ignore_the_dialect(stackd, tmp_path):
+    stackd.control.planned = a_plan(known_level=6)
     (tmp_path / "new.yaml").write_text("name: new\nx-stackd: {dialect: compose}\nservices: {web: {image: 'web:1'}}")
     done = stackd("apply", "-f", str(tmp_path / "new.yaml"))
     assert (done.code, "cannot deploy web: the manager runs an older stackd" in done.err) == (3, True)
