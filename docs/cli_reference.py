@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
+from stackd.cli.core import options
 from stackd.cli.main import SECTIONS, cli
 
 WIDTH = 110
@@ -21,11 +23,26 @@ This page lists every `stackd` command with its options and examples, as `--help
 [Using the command line](commands.md) describes what the commands share: output formats, errors, exit codes and environment
 variables."""
 
+SHARED_INTRODUCTION = """\
+## Shared options
+
+Every command has `-h` and `--help`. The following options mean the same wherever a command lists them as "Shared"."""
+
+
+@click.command(add_help_option=False)
+@options.output_option("table", "json")
+@options.address_options
+@options.wait_options
+@options.override_option
+@options.file_options
+def _shared() -> None:
+    """Carry the options that the page explains only once."""
+
 
 def render_page() -> str:
     """Return the whole page: a table of the top-level commands, then the help of each command."""
     root = cli.context_class(cli, info_name="stackd", terminal_width=WIDTH, max_content_width=WIDTH, **cli.context_settings)
-    blocks = [INTRODUCTION, "\n".join(_table_rows())]
+    blocks = [INTRODUCTION, "\n".join(_table_rows()), SHARED_INTRODUCTION, f"```\n{_shared_help(root)}```"]
     for heading, entries in SECTIONS.items():
         blocks.append(f"## {heading}")
         for entry in entries:
@@ -48,10 +65,42 @@ def _help_blocks(parent: click.Context, name: str, level: int) -> Iterator[str]:
     context = command.context_class(command, parent, name, **command.context_settings)
     path = " ".join(_command_names(context))
     yield f"{'#' * level} {path}"
-    yield f"```\n{command.get_help(context)}\n```"
+    yield f"```\n{_own_help(context)}\n```"
     if isinstance(command, click.Group):
         for subcommand in command.list_commands(context):
             yield from _help_blocks(context, subcommand, level=4)
+
+
+def _shared_help(context: click.Context) -> str:
+    formatter = context.make_formatter()
+    formatter.write_dl(list(_help_records(_shared, context).values()))
+    return formatter.getvalue()
+
+
+def _own_help(context: click.Context) -> str:
+    """Return a command's help, in which an option that is exactly a shared one is only named."""
+    command, formatter = context.command, context.make_formatter()
+    records, shared = _help_records(command, context), _help_records(_shared, context).values()
+    command.format_usage(context, formatter)
+    command.format_help_text(context, formatter)
+    if own := [record for record in records.values() if record not in shared]:
+        with formatter.section("Options"):
+            formatter.write_dl(own)
+    if names := [name for name, record in records.items() if record in shared]:
+        formatter.write_paragraph()
+        formatter.write(
+            textwrap.fill(f"Shared: {', '.join(names)}", WIDTH, subsequent_indent="  ", break_on_hyphens=False) + "\n"
+        )
+    if isinstance(command, click.Group):
+        command.format_commands(context, formatter)
+    command.format_epilog(context, formatter)
+    return formatter.getvalue().rstrip()
+
+
+def _help_records(command: click.Command, context: click.Context) -> dict[str, tuple[str, str]]:
+    """Return the synopsis and the description of each visible option, by its long name."""
+    found = (one for one in command.params if isinstance(one, click.Option))
+    return {max(one.opts, key=len): record for one in found if (record := one.get_help_record(context))}
 
 
 def _command_names(context: click.Context) -> list[str]:

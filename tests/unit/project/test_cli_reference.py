@@ -31,3 +31,10 @@ def test_cli_reference_matches_the_help_of_the_commands(generated):
 def test_cli_reference_includes_nested_commands_and_omits_hidden_options(generated):
     assert "\n#### stackd cluster ca user\n" in generated
     assert "--with-registry-auth" not in generated
+
+
+def test_cli_reference_explains_a_shared_option_once_and_keeps_one_that_differs(generated):
+    sync = generated.partition("### stackd sync\n")[2].partition("###")[0]
+    assert "Shared: --timeout, --output, --host, --context\n" in sync
+    assert generated.count("Daemon address:") == 1
+    assert "Socket of the local daemon" in generated
