@@ -1,0 +1,1 @@
+"""Tests that take their commands and files from the pages of the manual. See docs/development/testing.md."""
