@@ -2,7 +2,7 @@
 
 The host is a network namespace without systemd or access to a registry, which makes three differences:
 
-- The test starts the daemon instead of running the section that installs it. `tests/vm` covers the package.
+- The test starts the daemon instead of installing it. `tests/vm` covers the package.
 - The images of Docker Hub are built from Debian's packages, and pushed to the new cluster.
 - The `docker` command is a script that hands out such an image with the shop's code. Tasks run on a real Docker Engine.
 """
@@ -34,7 +34,6 @@ pytestmark = [
 
 CHECKOUT = Path(__file__).parents[3]
 PAGE = CHECKOUT / "docs/getting-started/tutorial.md"
-INSTALLATION = "Install stackd"
 SECONDS = 600.0
 SETTLE_SECONDS = 60.0
 """How long a response may take to show what happens in the background, such as a shipped order or a new certificate."""
@@ -93,7 +92,7 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
 
 
 def test_tutorial_commands_work_as_printed(reader: Reader) -> None:
-    printed = [step for step in steps(PAGE) if step.section != INSTALLATION]
+    printed = list(steps(PAGE))
     assert len(printed) > 25
     for step in printed:
         print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")

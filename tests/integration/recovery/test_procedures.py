@@ -80,7 +80,6 @@ def test_back_up_to_sftp_and_s3_and_rename_a_volume(executor, tmp_path):
         )
         user.words["sftp:ann@office.example.com:/backups"] = f"sftp://root@127.0.0.1:{SSH_PORT}/{tmp_path}/sftp"
         user.words["s3:https://s3.example.com/backups"] = bucket
-        user.follow("Backups", **{"apt install restic": "restic version"})
         user.follow("Add a backup target", 1, 2)
         user.deploy(shop())
         for target in ("office", "offsite"):
