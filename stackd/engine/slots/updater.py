@@ -189,7 +189,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
     the update's `delay` for each.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
-    done = 0
+    done: list[TaskStatus] = []
     for update_slot in update_slots:
         for task in list(update_slot.slot.tasks):
             if not task.replaces or is_move_replacement(task):
@@ -201,13 +201,21 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
                 slots.change(task, replaces="", order=None)
                 rollout = with_proof(draft, rollout, config, task)
                 counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
-                done += task.rollout == rollout.generation and not counted
+                if task.rollout == rollout.generation and not counted:
+                    done.append(draft.status_of(task.id))
     if not done:
         return rollout
-    delays = tuple(at for at in rollout.not_before if at > draft.now)
-    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
-        delays += (after(draft.now, rest),) * done
-    return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
+    turns = (*rollout.not_before, *(_next_turn(config, status, draft.now) for status in done))
+    delays = tuple(at for at in turns if at > draft.now)
+    return put_rollout(draft, rollout, done=rollout.done + len(done), not_before=delays, progress_at=draft.now)
+
+
+def _next_turn(config: UpdateConfig, new: TaskStatus, now: Instant) -> Instant:
+    """Return the time at which another replica may follow one that is done now. A task that was on probation has already
+    outlasted EARLY_FAILURE_WINDOW.
+    """
+    since = new.running_at if new.state is TaskState.RUNNING else now
+    return max(after(now, config.delay_ns), after(since, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
 
 
 def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
