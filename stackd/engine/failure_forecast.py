@@ -8,7 +8,6 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import HOUR, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import Input, ReportNode, UpdateNode
 from stackd.engine.forecast import Forecast, ForecastRun, TaskTimings
-from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.store import Store
 from stackd.engine.state.task_state import Step, TaskState
@@ -38,8 +37,8 @@ class _CrashRun(ForecastRun):
         self._stacks = {row.stack for service in crashing if (row := store.view.services.get(service)) is not None}
 
     def _outcome(self, task: Task, operation: Step) -> tuple[TaskState, Duration] | None:
-        row = self._store.view.specs.get(task.spec) if self._crashing.get(task.service_id) == task.spec else None
-        if row is not None and (operation is Step.WAIT or (operation is Step.START and has_health_check(row.spec))):
+        crashes = self._crashing.get(task.service_id) == task.spec
+        if crashes and (operation is Step.WAIT or (operation is Step.START and self._check_interval(task))):
             return TaskState.FAILED, CRASH_AFTER
         return super()._outcome(task, operation)
 

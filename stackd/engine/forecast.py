@@ -23,9 +23,11 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply, ReportTasks, Wake
 from stackd.engine.admit.restore_inputs import ReportCheckpoint
-from stackd.engine.slots.early_checks import first_check_delay
+from stackd.engine.slots.early_checks import expected_check_interval, first_check_delay
+from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.data_history import (
@@ -168,6 +170,7 @@ class ForecastRun:
         self._records: Counter[ServiceId] = Counter()
         self._running: Counter[ServiceId] = Counter()
         self._scanned = 0
+        self._image_checks: dict[ServiceId, Duration] = {}
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
@@ -178,6 +181,7 @@ class ForecastRun:
 
     def run(self, inputs: Sequence[Input], abandoned: Callable[[], bool]) -> Forecast:
         now = self._start
+        self._image_checks = _image_checks(self._store.view)
         for task in self._store.view.tasks.values():
             self._records[task.service_id] += 1
             self._running[task.service_id] += self._store.view.status_of(task.id).state is TaskState.RUNNING
@@ -209,8 +213,13 @@ class ForecastRun:
         if operation is Step.WAIT and service is not None and service.settings.job_timeout_ns:
             duration = Duration(min(duration, service.settings.job_timeout_ns // 2))  # jobs are assumed to complete
         if operation is Step.START and not task.iteration:
-            duration = Duration(duration + first_check_delay(self._store.view, task))
+            duration = Duration(duration + first_check_delay(self._store.view, task, self._check_interval(task)))
         return _STATE_AFTER[operation], duration
+
+    def _check_interval(self, task: Task) -> Duration:
+        """Return the interval of a task's health check, or 0. A new image is assumed to have the check of the running one."""
+        of_image = self._image_checks.get(task.service_id, Duration(0))
+        return expected_check_interval(spec_of(self._store.view, task.spec), of_image)
 
     def _take_due(self, now: Instant) -> list[Input]:
         inputs: list[Input] = []
@@ -327,8 +336,20 @@ class ForecastRun:
             return
         (state, duration), expected = outcome, self._expected.get(task.id)
         if expected is None or expected.state is not state:
+            if state is TaskState.RUNNING:
+                status = msgspec.structs.replace(status, check_interval_ns=self._check_interval(task))
             report = self._expected[task.id] = msgspec.structs.replace(status, state=state, message="forecast")
             self._push(after(now, duration), report)
+
+
+def _image_checks(view: View) -> dict[ServiceId, Duration]:
+    """Return the interval of each running service's health check, if that comes from its image."""
+    return {
+        task.service_id: status.check_interval_ns
+        for status in view.statuses.values()
+        if status.check_interval_ns and status.state is TaskState.RUNNING
+        if (task := view.tasks.get(status.id)) and (row := view.specs.get(task.spec)) and not has_health_check(row.spec)
+    }
 
 
 def _is_meant_to_exit(view: View, task: Task) -> bool:

@@ -13,8 +13,9 @@ import dataclasses
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
-from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, OnChecking, TaskContext, TaskExitedError, TaskHandle
 from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -80,7 +81,9 @@ class FakeController:
     def listeners(self, pid: int) -> None:
         """Return None, because simulated tasks have no sockets."""
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
+    async def start(
+        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+    ) -> TaskHandle:
         container = self._container()
         if not (container.running or self._is_started):
             await self._delay(None, 0.01, 0.2)
@@ -90,6 +93,8 @@ class FakeController:
             self._host.start(container, self._behaviour)
             container.lines.append((self._clock.now(), b"started"))
         self._is_started = True
+        if on_checking is not None and (check := resolve_health_check(self._context.spec.container.healthcheck)) is not None:
+            on_checking(check.first_interval_ns)
         lag = self._behaviour.regular_check_seconds
         await self._wait_healthy(container, container.healthy_at + (0.0 if early else lag))
         return dataclasses.replace(_handle(container), is_early=early and lag > 0)

@@ -24,7 +24,7 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.state.data_identity import (
     DataIdentity,
     FoundCopy,
@@ -115,6 +115,10 @@ class AdoptedTask:
     exit: ExitStatus | None = None
 
 
+OnChecking = Callable[[Duration], None]
+"""Called when a task's program has started and has a health check to pass, with the interval of its first regular checks."""
+
+
 class Controller(Protocol):
     """The interface through which the agent prepares, starts, stops and removes one task's container or process."""
 
@@ -134,7 +138,9 @@ class Controller(Protocol):
         """
         ...
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
+    async def start(
+        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+    ) -> TaskHandle:
         """Start the task, and return when it is running and has passed its health check, if it has one. `on_oom_kills` is as
         for `wait`.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
-from stackd.base.time import SECOND
+from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
 
 STARTUP_INTERVAL_SECONDS = 1.0
@@ -27,6 +27,11 @@ class ResolvedHealthCheck:
     retries: int
     start_period: float
     start_interval: float = 0.0
+
+    @property
+    def first_interval_ns(self) -> Duration:
+        """Return the configured time between the checks of a task that has just started."""
+        return Duration(round(((self.start_period and self.start_interval) or self.interval) * SECOND))
 
 
 class HealthStatus(enum.Enum):

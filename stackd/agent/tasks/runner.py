@@ -28,7 +28,7 @@ from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.base.time import Clock
+from stackd.base.time import Clock, Duration
 from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import (
@@ -392,7 +392,9 @@ class TaskRunner:
         try:
             with self._observer.watching_startup():
                 early_check = self.assignment.early_check
-                handle = await self.controller.start(self._count_oom_kills, early=early_check is not None)
+                handle = await self.controller.start(
+                    self._count_oom_kills, early=early_check is not None, on_checking=self._report_checking
+                )
                 if handle.is_early and early_check is EarlyCheck.SERVE:
                     message = "serving, and waiting for a regular health check"
                     self.amend(msgspec.structs.replace(self.status, serves_early=True, message=message))
@@ -401,6 +403,9 @@ class TaskRunner:
             await self._finish(ended.exit)
             return
         self._transition(TaskState.RUNNING, "started", handle=handle)
+
+    def _report_checking(self, interval: Duration) -> None:
+        self.amend(msgspec.structs.replace(self.status, check_interval_ns=interval))
 
     async def _wait(self) -> None:
         if self._is_job:
@@ -550,6 +555,7 @@ class TaskRunner:
             ports=before.ports,
             last_lines=last_lines,
             oom_kills=before.oom_kills,
+            check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )

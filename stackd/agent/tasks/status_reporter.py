@@ -50,4 +50,5 @@ class StatusReporter:
 
 def _without_manager_fields(status: TaskStatus) -> TaskStatus:
     """Return the status without the fields that the manager sets itself."""
-    return msgspec.structs.replace(status, at=Instant(0), running_at=Instant(0), reason="")
+    times = dict.fromkeys(("at", "prepared_at", "started_at", "checked_since", "running_at"), Instant(0))
+    return msgspec.structs.replace(status, reason="", **times)

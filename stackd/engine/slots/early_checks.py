@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Duration, Instant, after
-from stackd.engine.slots.health_checks import has_health_check
+from stackd.engine.slots.health_checks import has_health_check, is_checked
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.dirty import slot_key
@@ -22,7 +22,7 @@ from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import ACTIVE, RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
-from stackd.spec.stack import UpdateConfig
+from stackd.spec.stack import Healthcheck, TaskSpec, UpdateConfig
 
 DEFAULT_INTERVAL = Duration(30 * SECOND)
 
@@ -48,15 +48,14 @@ def grant_early_checks(draft: Draft) -> None:
 def with_proof(view: View, rollout: Rollout, config: UpdateConfig, task: Task) -> Rollout:
     """Return the rollout with the monitor period of a finished task, if that belongs to its first batch.
 
-    A rollback doesn't wait. Nor does an update whose health check is in the image, because managers can't see that there is
-    one.
+    A rollback doesn't wait.
     """
     is_first = rollout.done < config.parallelism and task.rollout == rollout.generation and not rollout.failed
     if not is_first or not _is_eligible(view, task) or view.status_of(task.id).state is not TaskState.RUNNING:
         return rollout
     is_update = rollout.state is RolloutState.UPDATING
     proven_at = after(view.status_of(task.id).running_at, config.monitor_ns if is_update else 0)
-    awaits_proof = is_update and has_health_check(spec_of(view, task.spec))
+    awaits_proof = is_update and is_checked(view, task)
     return replace(rollout, proven_at=max(rollout.proven_at, proven_at), awaits_proof=awaits_proof)
 
 
@@ -68,15 +67,18 @@ def batch_size(draft: Draft, rollout: Rollout, parallelism: int, moving: int) ->
     return 0 if rollout.proven_at > draft.now or (moving and rollout.done < parallelism) else parallelism
 
 
-def first_check_delay(view: View, task: Task) -> Duration:
+def expected_check_interval(spec: TaskSpec, of_image: Duration) -> Duration:
+    """Return the first interval of a spec's health check, or 0 if it has none. `of_image` is the same for its image."""
+    check = spec.container.healthcheck or Healthcheck(test=())
+    default = DEFAULT_INTERVAL if has_health_check(spec) else Duration(0) if check.test else of_image
+    return default and ((check.start_period_ns and check.start_interval_ns) or check.interval_ns or default)
+
+
+def first_check_delay(view: View, task: Task, interval: Duration) -> Duration:
     """Return the least time for which a started task waits for the health check that makes it RUNNING."""
-    spec = spec_of(view, task.spec)
-    check = spec.container.healthcheck
-    if check is None or not has_health_check(spec) or not _runs_on_docker(view, task):
+    if not interval or not _runs_on_docker(view, task):
         return Duration(0)
-    if task.early_check is EarlyCheck.RUN:
-        return Duration(SECOND)
-    return (check.start_period_ns and check.start_interval_ns) or check.interval_ns or DEFAULT_INTERVAL
+    return Duration(SECOND) if task.early_check is EarlyCheck.RUN else interval
 
 
 def _may_start(task: Task | None) -> bool:
@@ -92,6 +94,8 @@ def _is_eligible(view: View, task: Task) -> bool:
     """Return True if a task's node can make early checks, and its spec doesn't set the pace of its first checks itself."""
     node, row = view.node_statuses.get(task.node_id), view.specs.get(task.spec)
     if node is None or row is None or not _runs_on_docker(view, task) or LEVEL_7_SPECS not in node.description.features:
+        return False
+    if 0 < view.status_of(task.id).check_interval_ns <= SHORT_INTERVAL:
         return False
     check = row.spec.container.healthcheck
     return check is None or not (check.start_interval_ns or 0 < check.interval_ns <= SHORT_INTERVAL)

@@ -10,9 +10,14 @@ from stackd.spec.stack import TaskSpec
 
 
 def has_health_check(spec: TaskSpec) -> bool:
-    """Return True if a spec names a command that checks its tasks. Managers don't know whether the image has one."""
+    """Return True if a spec names a command that checks its tasks. Only a node can tell whether the image has one."""
     check = spec.container.healthcheck
     return check is not None and check.test[:1] in (("CMD",), ("CMD-SHELL",))
+
+
+def is_checked(view: View, task: Task) -> bool:
+    """Return True if a task that has started has a health check, from its spec or from its image."""
+    return bool(view.status_of(task.id).check_interval_ns) or has_health_check(spec_of(view, task.spec))
 
 
 def start_period(spec: TaskSpec) -> Duration:
@@ -26,4 +31,4 @@ def healthy_at(view: View, service: Service, task: Task) -> Instant:
     otherwise after the `update_config.monitor` period.
     """
     running_at = view.status_of(task.id).running_at
-    return running_at if has_health_check(spec_of(view, task.spec)) else after(running_at, service.settings.update.monitor_ns)
+    return running_at if is_checked(view, task) else after(running_at, service.settings.update.monitor_ns)

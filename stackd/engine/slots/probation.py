@@ -7,9 +7,9 @@ A program that crashes at startup is briefly running too, so the running state a
 from __future__ import annotations
 
 from stackd.base.time import MILLISECOND, Duration, Instant, after
-from stackd.engine.slots.health_checks import has_health_check
+from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.rollout import update_config_of
-from stackd.engine.slots.slots import Slot, is_live, spec_of
+from stackd.engine.slots.slots import Slot, is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -32,7 +32,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     if not any(other.id != task.id and (_runs(view, other) or other.id == task.replaces) for other in slot.live):
         return Instant(0)
     period = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
-    if has_health_check(spec_of(view, task.spec)):
+    if is_checked(view, task):
         period = min(period, EARLY_FAILURE_WINDOW)
     end = after(view.status_of(task.id).running_at, period)
     return end if end > view.now else Instant(0)

@@ -110,6 +110,10 @@ class TaskStatus(Record, tag="task-status"):
     """True while a STARTING task takes traffic, because it has passed an early health check."""
     prepared_at: Annotated[Instant, since(7)] = Instant(0)
     started_at: Annotated[Instant, since(7)] = Instant(0)
+    check_interval_ns: Annotated[Duration, since(7)] = Duration(0)
+    """The first interval of the health check that the node runs, which may be the image's, or 0."""
+    checked_since: Annotated[Instant, since(7)] = Instant(0)
+    """The time at which its program had started, and only the health check was left to pass."""
 
     @property
     def is_ready(self) -> bool:

@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from stackd.agent.executor.docker.engine.records import parse_container
+from stackd.base.time import SECOND
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
@@ -65,3 +67,16 @@ def test_early_checks_overlap_no_other_check(node):
     lines = node.engine.docker("exec", container, "cat", "/log").split()
     assert set(lines) == {"check"}
     assert len(lines) > 4
+
+
+@pytest.mark.long
+def test_release_with_a_check_in_the_image_proves_its_first_replica_and_hurries_the_others(node):
+    node.engine.import_image("localhost/checked:1", busybox_archive(), "HEALTHCHECK --interval=10s CMD test -e /ready")
+    web = {"image": "localhost/checked:1", "init": True, "command": ["sh", "-c", PROGRAM], "deploy": {"replicas": 3}}
+    for release in "12":
+        file = node.write("own.yaml", json.dumps({"services": {"web": web | {"environment": {"RELEASE": release}}}}))
+        assert node.cli("apply", "-f", file, "--yes", seconds=120).code == 0
+    containers = (parse_container(node.engine.inspect(task.container_id)) for task in node.running_tasks("own_web"))
+    first, second, third = sorted(one.started_at / SECOND for one in containers)
+    assert second - first >= 10 + 5
+    assert third - second < 10

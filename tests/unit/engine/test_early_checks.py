@@ -27,8 +27,16 @@ def replicas(number, **update):
     return settings(number, update=UpdateConfig(monitor_ns=5 * SECOND, **update))
 
 
-def on_docker(spec, wanted, features=(LEVEL_7_SPECS,), **options):
-    cluster = ToyCluster(**options)
+class CheckedImages(ToyCluster):
+    """A cluster in which every image has CHECK."""
+
+    def _report(self, status, state, message):
+        interval = CHECK.interval_ns if state >= TaskState.STARTING else 0
+        return replace(super()._report(status, state, message), check_interval_ns=interval)
+
+
+def on_docker(spec, wanted, features=(LEVEL_7_SPECS,), kind=ToyCluster, **options):
+    cluster = kind(**options)
     cluster.describe_node(1, executors=("docker",), features=features)
     cluster.run(spec, wanted)
     cluster.settle()
@@ -103,3 +111,27 @@ def test_plan_follows_the_same_rules_also_before_the_upgrade(options, seconds):
     release = cluster.deployment(("web", checked("v2"), replicas(3)))
     (took,) = forecast(cluster.store.fork(), [release], cluster.now).settled_after.values()
     assert took / SECOND == pytest.approx(seconds, abs=1)
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_check_of_the_image_gives_the_same_release_and_plan_as_one_in_the_file(order):
+    def release(spec, kind):
+        wanted = replicas(4, order=order)
+        cluster = on_docker(spec("v1"), wanted, kind=kind)
+        command = cluster.deployment(("web", spec("v2"), wanted))
+        (planned,) = forecast(cluster.store.fork(), [command], cluster.now).settled_after.values()
+        cluster.submit(command)
+        cluster.settle()
+        return planned, grants(cluster), [cluster.view.status_of(task.id).running_at for task in cluster.live()]
+
+    assert release(a_spec, CheckedImages) == release(checked, ToyCluster) != release(a_spec, ToyCluster)
+
+
+@pytest.mark.parametrize("delay", [0, 2])
+def test_start_first_waits_once_for_an_early_crash_and_then_for_the_whole_delay(delay):
+    wanted = replicas(3, order=UpdateOrder.START_FIRST, delay_ns=delay * SECOND)
+    cluster = on_docker(checked("v1"), wanted)
+    cluster.run(checked("v2"), wanted)
+    cluster.settle()
+    _, second, third = (cluster.view.status_of(task.id).running_at for task in cluster.live())
+    assert 0.5 <= (third - second) / SECOND - delay < 0.8

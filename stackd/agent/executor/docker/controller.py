@@ -20,6 +20,7 @@ from typing import TypeVar
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
+    OnChecking,
     Startup,
     TaskContext,
     TaskExitedError,
@@ -54,6 +55,7 @@ from stackd.agent.executor.docker.prestart import image_has_health_check, may_pr
 from stackd.agent.executor.docker.short_logs import read_short_log
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
+from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.lifecycle import kills_unhealthy
 from stackd.agent.executor.log_files import LogFiles, LogFormat
@@ -206,7 +208,9 @@ class DockerController:
                 error,
             )
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
+    async def start(
+        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+    ) -> TaskHandle:
         """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
         Docker would restart an exited container.
         """
@@ -223,6 +227,8 @@ class DockerController:
         await self._host.container_networks.connect_and_release(self._context, container)
         is_early = False
         if container.health:
+            if on_checking is not None and (check := resolve_health_check(container.check)) is not None:
+                on_checking(check.first_interval_ns)
             is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early=early)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)

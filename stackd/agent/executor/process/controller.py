@@ -18,6 +18,7 @@ import msgspec
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
+    OnChecking,
     Startup,
     TaskContext,
     TaskExitedError,
@@ -151,7 +152,9 @@ class ProcessController:
         were set up when it was created.
         """
 
-    async def start(self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False) -> TaskHandle:
+    async def start(
+        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+    ) -> TaskHandle:
         monitor = self._monitor()
         if monitor is None:
             ended = self._directory.exit()
@@ -162,6 +165,8 @@ class ProcessController:
         if state != "running":
             pid = await self._start_process(monitor)
         if self._check is not None:
+            if on_checking is not None:
+                on_checking(self._check.first_interval_ns)
             self._startup = Startup(pid)
             try:
                 await self._until_healthy(monitor, self._check, on_oom_kills)

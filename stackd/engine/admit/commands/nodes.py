@@ -202,6 +202,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         at=draft.now,
         prepared_at=before.prepared_at or (draft.now if started or reported.state is TaskState.READY else Instant(0)),
         started_at=before.started_at or (draft.now if started else Instant(0)),
+        checked_since=_checked_since(draft, before, reported),
         running_at=before.running_at or (draft.now if ran else Instant(0)),
         container_id=reported.container_id or before.container_id,
         reason="",
@@ -212,6 +213,10 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         dirty.capacity_changed = True
         _emit_failure_event(draft, task, status)
     return True
+
+
+def _checked_since(draft: Draft, before: TaskStatus, reported: TaskStatus) -> Instant:
+    return before.checked_since or (draft.now if reported.check_interval_ns else Instant(0))
 
 
 def _with_oom_kills(draft: Draft, task: Task, before: TaskStatus, reported: TaskStatus) -> TaskStatus:
@@ -242,6 +247,8 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         failed_check=reported.failed_check,
         listeners=reported.listeners,
         serves_early=reported.serves_early,
+        check_interval_ns=reported.check_interval_ns,
+        checked_since=_checked_since(draft, before, reported),
     )
     draft.put(status)
     return status != before
