@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import re
+import time
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -104,9 +105,11 @@ class GitSource:
         """Read the stack files in `commit`, or in the commit that the tracked ref points to. Raises StackdError `source.git.*`
         or `source.ref.missing`.
         """
+        began = time.monotonic_ns()
         wanted, commit = await self._resolve(commit or self._ref)
         if self._latest is None or self._latest.label != commit or not await self._mounts_are_stored(self._latest):
-            self._latest = await self._fetch_snapshot(wanted, commit)
+            fetched = await self._fetch_snapshot(wanted, commit)
+            self._latest = replace(fetched, fetch_ns=Duration(time.monotonic_ns() - began))
         latest = self._latest
         if any(problem.code == UNSIGNED for problem in latest.problems):
             self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host

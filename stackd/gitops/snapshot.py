@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import Protocol
 
 from stackd.base.errors import Problem
+from stackd.base.time import Duration
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
@@ -50,6 +51,7 @@ class SourceSnapshot:
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
     - `cluster_file`: set if the source manages the cluster. With `accepts_losses`, a user has approved what it takes away.
+    - `fetch_ns`: the time that fetching and reading the commit took.
     - `stacks_of`: reads a commit for other environments.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
     """
@@ -71,6 +73,7 @@ class SourceSnapshot:
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None
     accepts_losses: bool = False
+    fetch_ns: Duration = field(default=Duration(0), compare=False)
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:

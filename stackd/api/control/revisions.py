@@ -39,7 +39,9 @@ class EvidenceView(View, frozen=True, kw_only=True):
 
 
 class PhaseView(View, frozen=True, kw_only=True):
-    """A part of a deployment's duration. `name` is pull, jobs, start (until the health check passes), monitor or other."""
+    """A part of a deployment's duration. `name` is fetch, pull, migration (any job), start, health, monitor or other. The fetch
+    of a commit precedes the revision, and isn't part of its `duration_seconds`.
+    """
 
     name: str
     seconds: float

@@ -90,6 +90,7 @@ class DeployRevision(Record):
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     - `environment`: None leaves the stacks in their environments, and previews as they are.
     - `data_rollback`: the ID of the rollback with data that this deployment is a part of.
+    - `fetch_ns`: the time that fetching and reading its commit took.
     - `all_stacks`: set by admission if it leaves unchanged stacks out of `stacks`. It has all names in their order, with the
       manifest digests of those left out and "" for the others.
     """
@@ -115,6 +116,7 @@ class DeployRevision(Record):
     all_stacks: dict[str, ManifestDigest] | None = None
     cluster: Annotated[ClusterChanges | None, since(7)] = None
     data_rollback: Annotated[str, since(7)] = ""
+    fetch_ns: Duration = Duration(0)
 
     @property
     def stack_names(self) -> tuple[str, ...]:

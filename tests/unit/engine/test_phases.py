@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.base.time import SECOND
 from stackd.cli.commands.sources.history import format_revision
 from stackd.engine.state.task_state import TaskState
@@ -13,16 +15,18 @@ from tests.support.builders.engine import ToyCluster, a_spec, settings
 def test_history_counts_each_moment_of_overlapping_tasks_once():
     cluster = ToyCluster()
     cluster.alive.clear()
-    cluster.deploy(
+    command = cluster.deployment(
         ("web", a_spec(), settings(2, update=UpdateConfig(monitor_ns=5 * SECOND))),
         ("migrate", a_spec(), settings(mode=ServiceMode.REPLICATED_JOB)),
     )
+    cluster.submit(replace(command, fetch_ns=2 * SECOND))
     web, job = cluster.tasks(), cluster.tasks("shop_migrate")
-    for seconds, tasks, state in ((3, web + job, "STARTING"), (4, job, "COMPLETE"), (6, web, "RUNNING")):
+    steps = (3, web + job, "STARTING", 0), (4, job, "COMPLETE", 0), (1, web, "STARTING", SECOND), (6, web, "RUNNING", SECOND)
+    for seconds, tasks, state, interval in steps:
         cluster.round(seconds * SECOND)
         for task in tasks:
-            cluster.report(task, TaskState[state])
+            cluster.report(task, TaskState[state], check_interval_ns=interval)
     cluster.settle()
     (revision,) = history(cluster.view)
-    assert revision.duration_seconds == 18
-    assert " jobs 4 s, start 6 s, monitor 5 s, pull 3 s\n" in format_revision(revision, cluster.now)
+    assert revision.duration_seconds == 19
+    assert " fetch 2 s, pull 3 s, migration 4 s, start 1 s, health 6 s, monitor 5 s\n" in format_revision(revision, cluster.now)

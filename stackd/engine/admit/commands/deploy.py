@@ -37,6 +37,7 @@ from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.slots.job_attempts import is_protected
@@ -595,5 +596,6 @@ class _Deployment:
             left=given.left,
             reverts=given.reverts or reverts_on_failure(self._draft, given),
             problem=inherited_problem(self._draft, given.source),
+            phases=((FETCH, given.fetch_ns),) if given.fetch_ns else (),
             is_preview=any(row.preview is not None for row in rows),
         )
