@@ -189,7 +189,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
     the update's `delay` for each.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
-    done: list[TaskStatus] = []
+    done: list[Task] = []
     for update_slot in update_slots:
         for task in list(update_slot.slot.tasks):
             if not task.replaces or is_move_replacement(task):
@@ -202,20 +202,24 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
                 rollout = with_proof(draft, rollout, config, task)
                 counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
                 if task.rollout == rollout.generation and not counted:
-                    done.append(draft.status_of(task.id))
+                    done.append(task)
     if not done:
         return rollout
-    turns = (*rollout.not_before, *(_next_turn(config, status, draft.now) for status in done))
+    turns = (*rollout.not_before, *(_next_turn(draft, config, task) for task in done))
     delays = tuple(at for at in turns if at > draft.now)
     return put_rollout(draft, rollout, done=rollout.done + len(done), not_before=delays, progress_at=draft.now)
 
 
-def _next_turn(config: UpdateConfig, new: TaskStatus, now: Instant) -> Instant:
-    """Return the time at which another replica may follow one that is done now. A task that was on probation has already
-    outlasted EARLY_FAILURE_WINDOW.
+def _next_turn(view: View, config: UpdateConfig, new: Task) -> Instant:
+    """Return the time at which another replica may follow one that is done now.
+
+    Probation counts toward EARLY_FAILURE_WINDOW, unless the replica has changed its node: the pause then lets the old task free
+    its place for a later one.
     """
-    since = new.running_at if new.state is TaskState.RUNNING else now
-    return max(after(now, config.delay_ns), after(since, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
+    old = view.tasks.get(new.replaces)
+    runs_in_place = _runs(view, new) and old is not None and old.node_id == new.node_id
+    since = view.status_of(new.id).running_at if runs_in_place else view.now
+    return max(after(view.now, config.delay_ns), after(since, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
 
 
 def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
