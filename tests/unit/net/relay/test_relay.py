@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import socket
@@ -43,7 +44,7 @@ class Task:
 
 def count(client: socket.socket) -> None:
     """Read until EOF, then reply with the number of bytes received."""
-    with client:
+    with client, contextlib.suppress(TimeoutError):  # some tests leave idle connections behind
         total = 0
         while data := client.recv(1 << 20):
             total += len(data)
