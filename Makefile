@@ -65,7 +65,7 @@ test: lint       ## lint, run every test that this machine supports, and list th
 	tests/all.sh $(BIN)/pytest
 
 test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for `make test`; needs root
-	STACKD_LONG=1 $(BIN)/pytest -m long tests $(ARGS)
+	STACKD_LONG=1 $(if $(ARGS),$(BIN)/pytest -m long tests $(ARGS),tests/all.sh $(BIN)/pytest)
 
 test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
 	$(call environment,build/lowest,requirements-lowest.txt)
@@ -73,6 +73,7 @@ test-lowest:     ## run the unit tests and one deployment with the oldest allowe
 
 # SAMPLE=1 leaves out most tests and the engine, which comes from Debian unstable and may change any day.
 CURRENT := build/current
+CURRENT_PYTHON := 3.14
 CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
   tests/integration/docker tests/integration/takeover tests/integration/node/test_encrypted_secrets.py \
   tests/integration/node/test_host_shutdown.py tests/integration/cluster/test_volume_backups.py $(DEPLOY)
@@ -81,7 +82,7 @@ CURRENT_SAMPLE := tests/unit/util tests/integration/security tests/integration/b
 $(CURRENT)/.installed: override PYTHON := $(CURRENT)/conda/bin/python
 $(CURRENT)/.installed: export PIP_COMPILE := false
 $(CURRENT)/.installed: pyproject.toml packaging/requirements-dev.txt
-	micromamba create --yes --quiet --prefix $(abspath $(CURRENT))/conda --channel conda-forge python=3.13 go-sops restic=0.18
+	micromamba create --yes --quiet --prefix $(abspath $(CURRENT))/conda --channel conda-forge python=$(CURRENT_PYTHON) go-sops restic=0.18
 	mkdir -p $(CURRENT)/bin && ln -sf ../conda/bin/sops ../conda/bin/restic $(CURRENT)/bin/
 	$(call environment,$(CURRENT)/venv,requirements-dev.txt)
 	@touch $@
@@ -89,7 +90,7 @@ $(CURRENT)/.installed: pyproject.toml packaging/requirements-dev.txt
 $(CURRENT)/engine/bin/dockerd:
 	tests/current-engine.sh $(CURRENT)/engine
 
-test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd)  ## test with Python 3.13 and current Docker, SOPS and restic (TESTS=PATHS); needs root and micromamba
+test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd)  ## test with current Python, Docker, SOPS and restic (TESTS=PATHS); needs root and micromamba
 	PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$$PATH" STACKD_CONTAINERD_STORE=1 \
 	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
 	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Usage: tests/all.sh PYTEST [PART...]. The parts are unit, simulation and integration; the default is all three.
+# With STACKD_LONG=1, only the tests marked `long` run.
 #
 # The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
 # folders run at once, each as a group with its own pytest. They don't use xdist, which kills its workers a few seconds after
@@ -26,7 +27,7 @@ start() { # NAME COMMAND...: start a group in the background, as soon as fewer t
   echo "Starting $1"
   : >"$reports/$1"
   set -m # gives the job its own process group
-  "${@:2}" --durations=5 >"$reports/$1" 2>&1 </dev/null &
+  "${@:2}" ${STACKD_LONG:+-m long} --durations=5 >"$reports/$1" 2>&1 </dev/null &
   groups[$1]=$!
   set +m
 }
@@ -49,7 +50,7 @@ report() { # NAME: show the output of a group that has ended, and add its result
   local code=0
   wait "${groups[$1]}" || code=$?
   unset "groups[$1]"
-  if [ "$code" -eq 5 ] && grep -aq ' deselected' "$reports/$1"; then code=0; fi # a folder with only long tests
+  if [ "$code" -eq 5 ] && grep -aq ' deselected' "$reports/$1"; then code=0; fi # a folder without tests of this kind
   [ "$code" -eq 0 ] || failed=$code
   cat "$reports/$1"
   { echo "$1: exit code $code"; grep -aE '^(FAILED|ERROR|SKIPPED) .*tests/|^=+ .* in [0-9.]+s' "$reports/$1"; } >>"$reports/.summary"

@@ -39,3 +39,9 @@ def test_every_test_file_is_in_one_group_and_a_failed_group_stops_no_other(tmp_p
 )
 def test_run_fails_for_an_unknown_part_a_killed_group_or_a_group_without_tests(tmp_path, script, part, code):
     assert run_all(tmp_path, script, part).returncode == code
+
+
+@pytest.mark.parametrize("long", ["", "1"])
+def test_only_the_long_run_selects_by_marker(tmp_path, monkeypatch, long):
+    monkeypatch.setenv("STACKD_LONG", long)
+    assert ("-m long" in run_all(tmp_path, 'echo "$@"', "unit").stdout) == bool(long)
