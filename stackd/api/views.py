@@ -385,6 +385,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     ingress: IngressSettingsView | None = None
     log_retention_seconds: int = 0
     log_max_bytes: int = 0
+    name: str = ""
 
 
 class RootRotationView(View, frozen=True, kw_only=True):
@@ -716,6 +717,7 @@ class StatusView(View, frozen=True, kw_only=True):
     backups: tuple[BackupView, ...] = ()
     names: tuple[NameView, ...] = ()
     cluster_backup: BackupView | None = None
+    cluster_name: str = ""
 
 
 class CallerView(View, frozen=True, kw_only=True):

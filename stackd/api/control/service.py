@@ -261,6 +261,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     ingress: IngressRequest | None = None
     acme_dns: str | None = None
     acme_dns_secret: str = ""
+    name: str | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

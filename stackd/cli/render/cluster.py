@@ -54,6 +54,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
     rebalance = f"{settings.rebalance_tasks} tasks at a time" if settings.rebalance_tasks else "off"
     return {
         "ID": settings.id,
+        "Name": settings.name,
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
         "Audit log": f"{settings.audit_days} days" if settings.audit_days else "",

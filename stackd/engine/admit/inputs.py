@@ -275,6 +275,7 @@ class UpdateCluster(Record):
     log_retention_ns: Annotated[Duration | None, since(6)] = None
     log_max_bytes: Annotated[int | None, since(6)] = None
     docker_ingress: Annotated[NetworkSpec | None, since(6)] = None
+    name: Annotated[str | None, since(7)] = None
 
 
 class CreateNetwork(Record):

@@ -32,6 +32,7 @@ def stored_entries(view: View) -> dict[str, Any]:
         return {}
     sections: dict[str, dict[str, Any]] = {
         "settings": {
+            "name": cluster.name,
             "rebalance": cluster.rebalance_tasks,
             "audit_days": cluster.audit_days,
             "history": cluster.history_limit,

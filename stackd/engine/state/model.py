@@ -166,6 +166,7 @@ class Cluster(Record, tag="cluster"):
     time_jumps: Annotated[tuple[TimeJump, ...], since(7)] = ()
     data_rollback: Annotated[DataRollback | None, since(7)] = None
     rehearsal: Annotated[Rehearsal | None, since(7)] = None
+    name: Annotated[str, since(7)] = ""
 
 
 ENTRY_LABEL = "stackd.entry"

@@ -79,6 +79,7 @@ def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
     summary = summarize_status(stacks, sources, problems, held_back)
     return StatusView(
         cluster_id=status.cluster_id,
+        cluster_name=status.cluster_name,
         version=status.version,
         leader=status.leader,
         sync=summary.sync,

@@ -132,6 +132,7 @@ class StatusHandlers:
         backup, retention = self._cluster_backup(request), request.pushed_image_retention_seconds
         command = UpdateCluster(
             principal=caller.principal,
+            name=request.name,
             history_limit=request.history,
             rebalance_tasks=request.rebalance,
             address_pools=request.address_pools,

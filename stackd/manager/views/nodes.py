@@ -88,6 +88,7 @@ def cluster_view(view: View) -> ClusterView:
     cluster = view.cluster or Cluster(id="", created_at=view.now)
     return ClusterView(
         id=cluster.id,
+        name=cluster.name,
         history_limit=cluster.history_limit,
         audit_days=cluster.audit_days if cluster.feature_level >= AUDIT_LEVEL else 0,
         rebalance_tasks=cluster.rebalance_tasks,

@@ -54,6 +54,7 @@ def status_view(
     summary = summarize_status(tuple(one for one in stacks if one.name != copy), sources, problems, held_back)
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
+        cluster_name=view.cluster.name if view.cluster else "",
         version=version,
         leader=leader,
         sync=summary.sync,

@@ -93,6 +93,7 @@ _AUTHORITY = Key("ca", Kind.TEXT, "CA certificate (PEM) of a server that uses a 
 SETTINGS = _group(
     "settings",
     "Settings of `stackd cluster update`. One that is not listed keeps its value.",
+    Key("name", Kind.TEXT, "Name of the cluster, which the dashboard shows ('' removes it).", "--name", "NAME"),
     Key(
         "rebalance",
         Kind.INTEGER,

@@ -98,6 +98,7 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --acme-email ops@example.com",
     )
 )
+@key_option(SETTINGS["name"])
 @key_option(SETTINGS["rebalance"])
 @key_option(SETTINGS["audit_days"], type=click.IntRange(1, 3650))
 @key_option(SETTINGS["history"])
@@ -128,6 +129,7 @@ def info(invocation: Invocation) -> None:
 @pass_invocation
 def update(
     invocation: Invocation,
+    name: str | None,
     rebalance: int | None,
     history: int | None,
     audit_days: int | None,
@@ -162,6 +164,7 @@ def update(
     if acme_dns_secret and acme_dns in (None, "off"):
         raise click.UsageError("--acme-dns-secret requires --acme-dns PROVIDER")
     request = ClusterRequest(
+        name=name,
         history=history,
         audit_days=audit_days,
         rebalance=rebalance,
@@ -197,6 +200,7 @@ def update(
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         _check_applied("--acme-dns", acme_email != "off" and request.acme_dns, settings.acme_dns)
+        _check_applied("--name", name, settings.name)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
         _check_applied("the log options", (log_retention, log_max_size) != (None, None), settings.log_max_bytes)

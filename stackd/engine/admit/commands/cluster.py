@@ -30,6 +30,8 @@ from stackd.engine.state.model import Cluster
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
 
+NAME_LENGTH_MAX = 63
+
 HISTORY_MAX = 100
 """Maximum task history limit per slot: enough for troubleshooting, yet affordable with a thousand services."""
 
@@ -58,6 +60,10 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     changed = present
+    if given.name is not None:
+        if len(given.name) > NAME_LENGTH_MAX or not given.name.isprintable():
+            raise Refusal("cluster.setting", f"the cluster's name must be one line of at most {NAME_LENGTH_MAX} characters")
+        changed = msgspec.structs.replace(changed, name=given.name)
     if given.history_limit is not None:
         _check_range("history", given.history_limit, 1, HISTORY_MAX)
         changed = msgspec.structs.replace(changed, history_limit=given.history_limit)
