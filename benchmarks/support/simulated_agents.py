@@ -18,6 +18,7 @@ import sys
 import time
 
 from stackd.agent.agent import Agent
+from stackd.agent.options import MembershipHooks
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.join_protocol import JoinRequest, join
@@ -94,9 +95,7 @@ async def run_agent(member: SimulatedNode, host: FakeHost) -> None:
         host.states,
         clock,
         random.Random(member.node_id),
-        certificate=member.certificate,
-        on_config=member.apply_config,
-        on_goodbye=member.on_goodbye,
+        membership=MembershipHooks(certificate=member.certificate, on_config=member.apply_config, on_goodbye=member.on_goodbye),
     ).run()
 
 

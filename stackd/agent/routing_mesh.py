@@ -13,18 +13,11 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network.listeners import describe_port_holder
-from stackd.agent.ingress import IngressNode
 from stackd.api.agent.messages import (
     OVERLAY_FEATURE,
     ROUTING_MESH_FEATURE,
-    FromAgent,
-    FromManager,
-    NetworkBarrierAck,
-    NetworkReport,
 )
-from stackd.api.rpc.stream import Stream
 from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.kernel import sock_diag
@@ -147,21 +140,6 @@ class RoutingMeshNode:
         """Stop managing the mesh, and leave the kernel state in place."""
         if self._mesh is not None:
             await asyncio.to_thread(self._mesh.close)
-
-
-async def acknowledge_barrier(
-    networks: NetworkBackend, mesh: RoutingMeshNode, ingress: IngressNode, number: int, stream: Stream[FromManager, FromAgent]
-) -> None:
-    """Acknowledge the manager's sync request `number`, once networks, routing mesh and ingress proxy have applied all earlier
-    updates.
-    """
-    await asyncio.gather(networks.wait_applied(), mesh.wait_applied(), ingress.wait_applied())
-    await stream.send(NetworkBarrierAck(number=number))
-
-
-async def report_networks(networks: NetworkBackend, request: int, stream: Stream[FromManager, FromAgent]) -> None:
-    """Send the observed state of this node's networks to the manager."""
-    await stream.send(NetworkReport(request=request, networks=await networks.observe()))
 
 
 def find_port_holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:

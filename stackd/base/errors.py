@@ -121,3 +121,9 @@ class TaskFault(StackdError):
     """A failure at one step of running a Swarm task on a node, such as pulling its image or starting its container. With
     Retry.LATER, the node's agent repeats the step.
     """
+
+
+def first_error(errors: BaseExceptionGroup[StackdError]) -> StackdError:
+    """Return the error that ended a task group, however deeply it is nested."""
+    first = errors.exceptions[0]
+    return first_error(first) if isinstance(first, BaseExceptionGroup) else first

@@ -20,7 +20,8 @@ class _RecordMeta(msgspec.StructMeta):
     """Metaclass that gives every Record subclass the same msgspec options, in a way that type checkers understand."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: Any) -> Any:
-        return super().__new__(cls, name, bases, namespace, frozen=True, kw_only=True, array_like=True, gc=False, **options)
+        options["kw_only"] = True  # a base class with defaults repeats it, or mypy refuses required fields in its subclasses
+        return super().__new__(cls, name, bases, namespace, frozen=True, array_like=True, gc=False, **options)
 
 
 class Record(msgspec.Struct, metaclass=_RecordMeta):

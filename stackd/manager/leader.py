@@ -22,7 +22,8 @@ from stackd.manager.core.faults import Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, ProbeHost, reject_agent
-from stackd.manager.dispatcher.session import AgentSession, Now
+from stackd.manager.dispatcher.reports import Now
+from stackd.manager.dispatcher.session import AgentSession
 from stackd.raft.consensus import Consensus
 
 NOT_LEADER = "this manager is not the leader"

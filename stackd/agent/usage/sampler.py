@@ -13,9 +13,7 @@ import msgspec
 
 from stackd.agent.executor.proc_stats import PROC, ProcessTable, proportional_memory, read_kernel_file
 from stackd.agent.usage.cgroups import container_cgroups, read_counters
-from stackd.api.agent.messages import FromAgent, FromManager
-from stackd.api.agent.usage import TaskCounters, UsageReport, UsageRequest
-from stackd.api.rpc.stream import Stream
+from stackd.api.agent.usage import TaskCounters, UsageReport
 from stackd.engine.state.status import TaskStatus
 
 log = logging.getLogger(__name__)
@@ -41,15 +39,15 @@ class UsageSampler:
         self._earlier_memory = self._memory
         self._sampling = asyncio.Lock()
 
-    async def report(self, request: UsageRequest, tasks: Iterable[TaskStatus], stream: Stream[FromManager, FromAgent]) -> None:
-        """Send the manager the resource usage of those `tasks` that have a running process."""
+    async def report(self, tasks: Iterable[TaskStatus]) -> UsageReport:
+        """Measure the resource usage of those `tasks` that have a running process."""
         async with self._sampling:
             try:
                 counters = await asyncio.to_thread(self.sample, [task for task in tasks if task.pid])
             except Exception:  # an unexpected format of a kernel file must not end the session
                 log.exception("failed to measure tasks")
                 counters = ()
-        await stream.send(UsageReport(request=request.request, at_ns=time.monotonic_ns(), tasks=counters))
+        return UsageReport(at_ns=time.monotonic_ns(), tasks=counters)
 
     def sample(self, tasks: Sequence[TaskStatus]) -> tuple[TaskCounters, ...]:
         """Return the resource usage of those tasks whose processes are on this host. Blocks on I/O."""

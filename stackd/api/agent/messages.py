@@ -8,10 +8,15 @@ decrypted and stay in the agent's memory.
 
 from __future__ import annotations
 
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING
+
 from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
+from stackd.api.agent.query import Query, QueryRequest, QueryResponse
 from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
-from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE, SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
@@ -21,6 +26,7 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
+from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -320,16 +326,13 @@ class NetworkBarrierAck(Record, tag="settled"):
     number: int
 
 
-class NetworkStatusRequest(Record, tag="network-question"):
+class NetworkStatusRequest(QueryRequest, tag="network-question"):
     """Request for the observed state of the node's networks."""
 
-    request: int
 
-
-class NetworkReport(Record, tag="network-report"):
+class NetworkReport(QueryResponse, tag="network-report"):
     """The observed state of the node's networks, in reply to a `NetworkStatusRequest`."""
 
-    request: int
     networks: tuple[NetworkObservation, ...]
 
 
@@ -404,41 +407,22 @@ class CommandOutput(Record, tag="command-output"):
     error: str = ""
 
 
-class SwarmMigrationRequest(Record, tag="swarm-question"):
-    """Request for an agent to run one step of moving stacks from Docker Swarm to stackd. Sent only to agents that advertise
-    `SWARM_MIGRATION_FEATURE`.
-    """
+class SwarmMigrationRequest(QueryRequest, tag="swarm-question"):
+    """Request for an agent to run one step of moving stacks from Docker Swarm to stackd."""
 
-    request: int
     asked: SwarmRequest
 
 
-class SwarmMigrationResponse(Record, tag="swarm-answer"):
+class SwarmMigrationResponse(QueryResponse, tag="swarm-answer"):
     """An agent's reply after one step of moving stacks from Docker Swarm to stackd: the stacks' containers and services on its
     node, or the error if the step failed.
     """
 
-    request: int
     view: SwarmView = SwarmView()
     code: str = ""
     error: str = ""
 
 
-FromAgent = (
-    Hello
-    | TaskReports
-    | Heartbeat
-    | LogChunk
-    | LogBlock
-    | LogResults
-    | UsageReport
-    | VolumesRemoved
-    | NetworkBarrierAck
-    | NetworkReport
-    | CommandOutput
-    | VolumeReport
-    | SwarmMigrationResponse
-)
 COLLECTS_IMAGES_FEATURE = "collects-images"
 """Node feature: the agent understands `RetainedImages`."""
 
@@ -451,25 +435,49 @@ class RetainedImages(Record, tag="retained-images"):
     names: tuple[str, ...]
 
 
-FromManager = (
-    Welcome
-    | Assignments
-    | Goodbye
+USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))
+NETWORK_STATUS = Query(NetworkStatusRequest, NetworkReport, features=(LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE))
+SWARM_STEP = Query(SwarmMigrationRequest, SwarmMigrationResponse, features=(SWARM_MIGRATION_FEATURE,))
+
+QUERIES = tuple(value for value in globals().values() if isinstance(value, Query))
+
+if TYPE_CHECKING:
+    _AnyQueryRequest = QueryRequest
+    _AnyQueryResponse = QueryResponse
+else:  # the decoder needs each tagged record
+    _AnyQueryRequest = reduce(or_, (query.request for query in QUERIES))
+    _AnyQueryResponse = reduce(or_, (query.response for query in QUERIES))
+
+NodeRequest = (
+    _AnyQueryRequest
     | LogRequest
     | LogSearch
     | LogLookup
-    | UsageRequest
-    | LeaseRenewal
-    | NodeConfig
-    | RemoveVolumes
-    | RetainedImages
-    | NodeNetworks
-    | NodeMeshPorts
-    | NodeIngress
-    | NetworkBarrier
-    | NetworkStatusRequest
     | CommandRequest
     | CommandInput
     | VolumeRequest
-    | SwarmMigrationRequest
+    | RemoveVolumes
+    | RetainedImages
+)
+"""A message that the manager sends on behalf of a client or a controller."""
+
+SessionMessage = (
+    NodeRequest | Assignments | LeaseRenewal | NodeConfig | NodeNetworks | NodeMeshPorts | NodeIngress | NetworkBarrier
+)
+"""A message that the manager sends between `Welcome` and `Goodbye`."""
+
+FromManager = Welcome | SessionMessage | Goodbye
+
+FromAgent = (
+    Hello
+    | TaskReports
+    | Heartbeat
+    | NetworkBarrierAck
+    | _AnyQueryResponse
+    | LogChunk
+    | LogBlock
+    | LogResults
+    | CommandOutput
+    | VolumeReport
+    | VolumesRemoved
 )

@@ -1,7 +1,8 @@
-"""Messages by which a manager reads the resource usage of a node's tasks. They need the node feature `LEVEL_6_SPECS`."""
+"""Messages by which a manager reads the resource usage of a node's tasks."""
 
 from __future__ import annotations
 
+from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.ids import TaskId
 from stackd.base.records import Record
 
@@ -19,15 +20,12 @@ class TaskCounters(Record):
     threads: int = 0
 
 
-class UsageRequest(Record, tag="usage-request"):
+class UsageRequest(QueryRequest, tag="usage-request"):
     """Request for the resource usage of a node's running tasks."""
 
-    request: int
 
-
-class UsageReport(Record, tag="usage-report"):
+class UsageReport(QueryResponse, tag="usage-report"):
     """The usage of the tasks that the agent could measure. `at_ns` is the time on the node's monotonic clock."""
 
-    request: int
     at_ns: int
     tasks: tuple[TaskCounters, ...]

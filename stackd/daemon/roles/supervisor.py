@@ -22,6 +22,7 @@ from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.offline.mode import OfflineSettings
+from stackd.agent.options import HostOptions, MembershipHooks
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
@@ -420,19 +421,25 @@ class Supervisor:
                 self._tasks,
                 self.clock,
                 self.entropy,
-                certificate=self._certificate,
-                data_path_address=self._data_path_address,
-                on_config=self._apply_config,
-                on_goodbye=self._on_goodbye,
-                files=FilesWithApiSocket(FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket),
-                mesh=RoutingMeshNode(self.data_dir.path),
-                cache=self.data_dir.cache,
-                monitor=HostMonitor(
-                    uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
+                membership=MembershipHooks(
+                    certificate=self._certificate,
+                    data_path_address=self._data_path_address,
+                    on_config=self._apply_config,
+                    on_goodbye=self._on_goodbye,
                 ),
-                access_log=self.data_dir.path / "access.log",
-                log_archive=self.data_dir.task_logs,
-                offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
+                host=HostOptions(
+                    files=FilesWithApiSocket(
+                        FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket
+                    ),
+                    mesh=RoutingMeshNode(self.data_dir.path),
+                    cache=self.data_dir.cache,
+                    monitor=HostMonitor(
+                        uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
+                    ),
+                    access_log=self.data_dir.path / "access.log",
+                    log_archive=self.data_dir.task_logs,
+                    offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
+                ),
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 

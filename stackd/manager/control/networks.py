@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
+from stackd.api.agent.messages import NETWORK_STATUS, NetworkStatusRequest
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
@@ -80,11 +81,12 @@ class NetworkHandlers:
             if error.code != "manager.node.silent":
                 raise
             return []
-        networks = [one for one in session.desired_networks().values() if name in ("", one.name)]
+        networks = [one for one in session.routing.desired_networks().values() if name in ("", one.name)]
         if not networks:
             return []
         try:
-            observations = {observation.network: observation for observation in await session.query_networks()}
+            report = await session.queries.ask(NETWORK_STATUS, NetworkStatusRequest())
+            observations = {observation.network: observation for observation in report.networks}
             failure = ""
         except Unavailable as error:
             observations, failure = {}, error.message

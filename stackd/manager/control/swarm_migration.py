@@ -9,14 +9,19 @@ from collections.abc import Callable
 
 import msgspec
 
-from stackd.api.control.swarm_migration import SWARM, SWARM_MIGRATION_FEATURE, SwarmRequest, SwarmView, SwarmViews
+from stackd.api.agent.messages import SWARM_STEP, SwarmMigrationRequest
+from stackd.api.control.swarm_migration import SWARM, SwarmRequest, SwarmView, SwarmViews
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
+from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
+
+SWARM_STEP_TIMEOUT_SECONDS = 30.0
+"""Time that a node's Docker Engine may take for one request of a migration from Docker Swarm."""
 
 
 class SwarmMigrationHandlers:
@@ -37,7 +42,7 @@ class SwarmMigrationHandlers:
             status.id
             for status in self._get_view().node_statuses.values()
             if status.state is NodeState.READY
-            and SWARM_MIGRATION_FEATURE in status.description.features
+            and SWARM_STEP.is_supported(status.description.features)
             and request.node_id in ("", status.id)
         ]
         found = await asyncio.gather(*(self._run_step(node, request) for node in nodes), return_exceptions=True)
@@ -47,5 +52,8 @@ class SwarmMigrationHandlers:
         return SwarmViews(items=tuple(one for one in found if isinstance(one, SwarmView)))
 
     async def _run_step(self, node: NodeId, request: SwarmRequest) -> SwarmView:
-        view = await self._session_of(node).run_swarm_step(request)
-        return msgspec.structs.replace(view, node=node_name(self._get_view(), node), node_id=node)
+        seconds = SWARM_STEP_TIMEOUT_SECONDS + request.seconds
+        response = await self._session_of(node).queries.ask(SWARM_STEP, SwarmMigrationRequest(asked=request), seconds)
+        if response.error:
+            raise StackdError(response.code, response.error)
+        return msgspec.structs.replace(response.view, node=node_name(self._get_view(), node), node_id=node)

@@ -42,8 +42,11 @@ from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
+from stackd.manager.dispatcher.outbox import Outbox
 from stackd.manager.dispatcher.pauses import Pauses
-from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, host_of, node_warning
+from stackd.manager.dispatcher.reports import NodeReports, Now, host_of, node_warning
+from stackd.manager.dispatcher.routing import ROUTING_FEATURES, NodeRouting, RoutingEvents
+from stackd.manager.dispatcher.session import AgentSession, HeartbeatFailure
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.draining import ConnectionDrainer
 from stackd.manager.networks.endpoints import address_of, is_down, is_running
@@ -228,13 +231,13 @@ class Dispatcher:
         if changed := self._directory.notice(changes):
             for recipient in self._subscriptions.recipients(changed, self._sessions):
                 session = self._sessions[recipient]
-                session.mark(session.networks, changed, changes.index)
+                session.routing.mark(session.routing.networks, changed, changes.index)
         if ports := self._mesh_ports.notice(changes):
             for session in self._sessions.values():
-                session.mark(session.routing_mesh, ports, changes.index)
+                session.routing.mark(session.routing.routing_mesh, ports, changes.index)
         if names := self._routes.notice(changes):
             for session in self._sessions.values():
-                session.mark(session.ingress, names, changes.index)
+                session.routing.mark(session.routing.ingress, names, changes.index)
         if changed or ports or names:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
@@ -243,15 +246,15 @@ class Dispatcher:
     def _track_networks(self, node_id: NodeId) -> None:
         """Subscribe a node to the networks that its current session uses, if it has one."""
         session = self._sessions.get(node_id)
-        self._subscriptions.replace(node_id, session.networks.updates.networks if session else frozenset())
+        self._subscriptions.replace(node_id, session.routing.networks.updates.networks if session else frozenset())
 
     def _track_acks(self, node_id: NodeId) -> None:
         """Tell connection draining about the acknowledgements of a node's current session, if it has one."""
         session = self._sessions.get(node_id)
-        self.drainer.track(node_id, session.acks if session else None)
+        self.drainer.track(node_id, session.routing.acks if session else None)
 
     def _has_ingress_node(self) -> bool:
-        return any(session.ingress.is_ingress_node for session in self._sessions.values())
+        return any(session.routing.ingress.is_ingress_node for session in self._sessions.values())
 
     def _release_task(self, task_id: TaskId) -> None:
         if node_id := self._node_of.get(task_id):
@@ -328,24 +331,7 @@ class Dispatcher:
         The new session replaces any older one of that node first, so that the end of the older session does not mark the node
         as disconnected.
         """
-        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer, self._faults)
-        networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory, lambda: self._track_networks(hello.node_id))
-        session = AgentSession(
-            hello,
-            stream,
-            assignments,
-            networks,
-            self._mesh_ports,
-            self._routes,
-            self._faults,
-            self._submit,
-            self._grace_seconds,
-            address,
-            self._now,
-            lambda: self.drainer.acknowledged(hello.node_id),
-            lambda: is_down(self._view.node_statuses.get(hello.node_id)),
-            lambda: self._track_acks(hello.node_id),
-        )
+        session = self._new_session(hello, stream, address)
         if former := self._sessions.get(hello.node_id):
             former.end("the session was replaced by a newer session of the same node")
         self._sessions[hello.node_id] = session
@@ -364,6 +350,21 @@ class Dispatcher:
             raise
         finally:
             self._forget(session, silent=isinstance(failure, HeartbeatFailure))
+
+    def _new_session(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str) -> AgentSession:
+        node_id = hello.node_id
+        outbox = Outbox(lambda: is_down(self._view.node_statuses.get(node_id)))
+        assignments = NodeAssignments(self._view, node_id, self._open_blob, self.drainer, self._faults)
+        networks = NodeNetworkUpdates(self._view, node_id, self._directory, lambda: self._track_networks(node_id))
+        events = RoutingEvents(
+            has_updates=outbox.wake,
+            acks_changed=lambda: self._track_acks(node_id),
+            confirmed=lambda: self.drainer.acknowledged(node_id),
+        )
+        routing = NodeRouting(node_id, networks, self._mesh_ports, self._routes, self._faults, events)
+        routing.apply_description(hello.description)
+        reports = NodeReports(hello, address, self._submit, self._now, routing.apply_description)
+        return AgentSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
 
     def _welcome(self, node_id: NodeId) -> Welcome:
         cluster = self._view.cluster
@@ -399,7 +400,7 @@ class Dispatcher:
         del self._sessions[session.node_id]
         self._track_networks(session.node_id)
         self._track_acks(session.node_id)
-        if session.acks is not None:
+        if session.routing.acks is not None:
             self.drainer.disconnected(session.node_id)
         if not self._stopping:
             self._liveness.lost(session.node_id, "" if silent else "the node's connection was lost", session.heard_at)

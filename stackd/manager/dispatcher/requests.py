@@ -6,15 +6,12 @@ Logs, exec sessions, volume operations and queries are multiplexed on the agent'
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from itertools import count
 from typing import Generic, TypeVar
 
 from stackd.base.errors import StackdError, Unavailable
 
 T = TypeVar("T")
-
-QUERY_TIMEOUT_SECONDS = 5.0
 
 
 class Credit:
@@ -99,17 +96,3 @@ class RequestTable(Generic[T]):
         """Fail all open requests, because the agent has disconnected."""
         for number in list(self._pending):
             self.deliver(number, Unavailable(self._lost_code, "the connection to the node was lost"))
-
-    async def query(self, send: Callable[[int], None], seconds: float = QUERY_TIMEOUT_SECONDS) -> T:
-        """Make a request to the agent that has a single response, and return that response. `send` is called with the new
-        request's ID and must transmit it. Raises the agent's error, or Unavailable.
-        """
-        request = self.open()
-        send(request.number)
-        try:
-            async with asyncio.timeout(seconds):
-                return await request.receive()
-        except TimeoutError:
-            raise Unavailable("manager.node.silent", "the node does not respond") from None
-        finally:
-            self.close(request.number)

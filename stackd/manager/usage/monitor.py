@@ -7,12 +7,12 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 
-from stackd.api.agent.usage import TaskCounters, UsageReport
+from stackd.api.agent.messages import USAGE
+from stackd.api.agent.usage import TaskCounters, UsageReport, UsageRequest
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.state.model import Event, Task
-from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -106,7 +106,9 @@ class UsageMonitor:
     async def _query(self, node_id: NodeId) -> UsageReport | None:
         status = self._writer.view.node_statuses.get(node_id)
         session = self._session_of(node_id)
-        return await session.query_usage() if status is not None and LEVEL_6_SPECS in status.description.features else None
+        if status is None or not USAGE.is_supported(status.description.features):
+            return None
+        return await session.queries.ask(USAGE, UsageRequest())
 
     def _from_start_if_new(self, sample: TaskSample) -> TaskSample:
         """Count a task's resource usage from zero if it has started since the last poll. For any other task, the first sample

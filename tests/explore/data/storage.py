@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from stackd.agent.agent import Agent
+from stackd.agent.options import HostOptions
 from stackd.backup.restic import SnapshotResult
 from stackd.backup.restic_errors import failure
 from stackd.backup.snapshots import Snapshot
@@ -38,7 +39,7 @@ class MemoryTarget:
     def replacements(self):
         """Return the names to patch, so that agents use this target and the simulated disks."""
         return {
-            "stackd.simulation.node.Agent": partial(Agent, cache=Path("unused")),
+            "stackd.simulation.node.Agent": partial(Agent, host=HostOptions(cache=Path("unused"))),
             "stackd.simulation.executor.FakeVolumes.volume_folder": _volume_folder,
             "stackd.agent.node_describer.is_installed": lambda: True,
             "stackd.agent.volumes.requests.Restic": lambda *_: nullcontext(self),

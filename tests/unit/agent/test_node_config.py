@@ -7,6 +7,7 @@ import random
 from typing import Any
 
 from stackd.agent.agent import Agent
+from stackd.agent.options import MembershipHooks
 from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello, LeaseRenewal, NodeConfig, Welcome
 from stackd.api.rpc.stream import Stream, memory_pair
 from stackd.base.time import SECOND, Duration, Instant
@@ -38,8 +39,7 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
             host.states,
             clock,
             random.Random(1),
-            certificate=lambda: shown[-1],
-            on_config=received.append,
+            membership=MembershipHooks(certificate=lambda: shown[-1], on_config=received.append),
         )
         life = asyncio.create_task(agent.run())
         while not ends:

@@ -176,6 +176,6 @@ def test_error_during_the_cleanup_for_one_object_does_not_swallow_the_controller
 def test_usage_of_the_other_nodes_is_recorded(monkeypatch):
     leader = test_monitor.Leader()
     monkeypatch.setattr(leader.monitor.controller, "_faults", FaultLog())
-    break_for(monkeypatch, test_monitor.Node, "query_usage", lambda node: node.id == "node1")
+    break_for(monkeypatch, test_monitor.Node, "ask", lambda node, *_: node.id == "node1")
     leader.poll()
     assert [point.memory_bytes for point in leader.points()] == [1000]

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, NetworkReport
 from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.ids import NetworkId, NodeId
@@ -18,7 +18,7 @@ from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
 from stackd.manager.control import networks
 from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.dispatcher.session import AgentSession
-from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkObservation
+from stackd.net.desired_state import DesiredNetwork, DesiredNetworks
 from tests.support.builders.manager import NOW
 
 FRONT = NetworkId("front")
@@ -27,11 +27,14 @@ FRONT = NetworkId("front")
 class FakeSession:
     """Fake agent session whose node should have one network but reports none."""
 
+    def __init__(self) -> None:
+        self.routing = self.queries = self
+
     def desired_networks(self) -> DesiredNetworks:
         return {FRONT: DesiredNetwork(id=FRONT, name="shop_front")}
 
-    async def query_networks(self) -> tuple[NetworkObservation, ...]:
-        return ()
+    async def ask(self, query, request) -> NetworkReport:
+        return NetworkReport(networks=())
 
 
 @pytest.mark.parametrize(

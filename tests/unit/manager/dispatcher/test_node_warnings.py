@@ -11,7 +11,7 @@ from stackd.api.rpc.stream import memory_pair
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.values import NodeCondition
-from stackd.manager.dispatcher.session import node_warning
+from stackd.manager.dispatcher.reports import node_warning
 from stackd.simulation.loop import run
 from tests.support.builders.manager import DispatcherHarness, a_hello
 

@@ -57,8 +57,9 @@ class Leader:
 class Node:
     def __init__(self, leader, node_id):
         self.leader, self.id = leader, node_id
+        self.queries = self
 
-    async def query_usage(self):
+    async def ask(self, query, request):
         if self.id in self.leader.away:
             raise Unavailable("manager.node.silent", "the node does not respond")
         view, now = self.leader.view, self.leader.now

@@ -1,0 +1,59 @@
+"""Answers the leader's queries (`api.agent.query`)."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.agent.executor.base import Executor
+from stackd.agent.routing_mesh import RoutingMeshNode
+from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.usage.sampler import UsageSampler
+from stackd.api.agent.messages import (
+    NETWORK_STATUS,
+    SWARM_STEP,
+    USAGE,
+    NetworkReport,
+    NetworkStatusRequest,
+    SwarmMigrationRequest,
+    SwarmMigrationResponse,
+)
+from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
+from stackd.api.agent.usage import UsageReport, UsageRequest
+from stackd.base.errors import StackdError
+
+
+class QueryHandlers:
+    """One handler for each query. An exception ends the session, so a handler returns an expected error in its response."""
+
+    def __init__(self, executor: Executor, tasks: TaskSet, mesh: RoutingMeshNode) -> None:
+        self._executor = executor
+        self._tasks = tasks
+        self._mesh = mesh
+        self._usage = UsageSampler()
+        self._handlers = query_handlers(QueryHandlers)
+
+    async def answer(self, request: QueryRequest) -> QueryResponse:
+        """Run the request's handler, and return its response with the request's ID."""
+        return replace(await self._handlers[type(request)](self, request), request=request.request)
+
+    @USAGE.handler
+    async def usage(self, _request: UsageRequest) -> UsageReport:
+        return await self._usage.report(self._tasks.statuses().values())
+
+    @NETWORK_STATUS.handler
+    async def network_status(self, _request: NetworkStatusRequest) -> NetworkReport:
+        return NetworkReport(networks=await self._executor.networks.observe())
+
+    @SWARM_STEP.handler
+    async def swarm_step(self, request: SwarmMigrationRequest) -> SwarmMigrationResponse:
+        """Run one step of a migration from Docker Swarm (`api.control.swarm_migration`) on this node's Docker Engine."""
+        if request.asked.step == "take":
+            await self._mesh.prepare_for_traffic()
+        try:
+            if (migration := self._executor.migration) is None:
+                raise StackdError(
+                    "agent.executor.other", "cannot migrate from Swarm: this node does not use the docker executor"
+                )
+            return SwarmMigrationResponse(view=await migration.run_step(request.asked))
+        except StackdError as error:
+            return SwarmMigrationResponse(code=error.code, error=error.message)

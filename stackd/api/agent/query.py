@@ -1,0 +1,59 @@
+"""The definition of a query: a manager's request to a node that has a single response (design/059).
+
+USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))     api/agent/messages.py
+@USAGE.handler                                                          agent/session/queries.py
+await session.queries.ask(USAGE, UsageRequest())                        on the leader
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Coroutine
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from stackd.base.records import Record
+
+
+class QueryRequest(Record, kw_only=True):
+    """Base class of the request of a query. The manager's session fills in its ID, `request`."""
+
+    request: int = 0
+
+
+class QueryResponse(Record, kw_only=True):
+    """Base class of the response of a query. The agent's session fills in the ID of the `request` that it answers."""
+
+    request: int = 0
+
+
+Q = TypeVar("Q", bound=QueryRequest)
+A = TypeVar("A", bound=QueryResponse)
+S = TypeVar("S")
+
+Handler = Callable[[S, Q], Coroutine[Any, Any, A]]
+
+_QUERY_ATTRIBUTE = "_query"
+
+
+@dataclass(frozen=True)
+class Query(Generic[Q, A]):
+    """A request and its response. It is sent only to an agent that advertises one of `features`, because a message that an
+    agent can't decode ends its session.
+    """
+
+    request: type[Q]
+    response: type[A]
+    features: tuple[str, ...]
+
+    def is_supported(self, node_features: Collection[str]) -> bool:
+        return any(feature in node_features for feature in self.features)
+
+    def handler(self, method: Handler[S, Q, A]) -> Handler[S, Q, A]:
+        """Mark a method as the one that answers this query on a node."""
+        setattr(method, _QUERY_ATTRIBUTE, self)
+        return method
+
+
+def query_handlers(owner: type[S]) -> dict[type[QueryRequest], Handler[S, QueryRequest, QueryResponse]]:
+    """Collect the marked methods of a class, keyed by the type of request that each one answers."""
+    return {query.request: method for method in vars(owner).values() if (query := getattr(method, _QUERY_ATTRIBUTE, None))}
