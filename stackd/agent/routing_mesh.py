@@ -14,10 +14,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.network.listeners import describe_port_holder
-from stackd.api.agent.messages import (
-    OVERLAY_FEATURE,
-    ROUTING_MESH_FEATURE,
-)
+from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
 from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.kernel import sock_diag

@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from stackd.agent.tasks.lease import LeaseRecord
+from stackd.agent.tasks.next_action import Presence
 from stackd.base.time import seconds
 
 SEEDS = 60
@@ -110,7 +111,7 @@ def _returns_zero(_original: Any) -> Any:
 def _knows_the_host(original: Any) -> Any:
     def init(self: Any, *args: Any) -> None:
         original(self, *args)
-        self._host_known = True
+        self.presence = Presence.AS_REPORTED
 
     return init
 
@@ -167,7 +168,9 @@ BUGS = (
     ),
     Bug("timers never fire", "stackd.manager.core.timers:Timers.add", _no_wakeups),
     Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:TaskSet._departed", _returns_empty),
-    Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:TaskRunner.__init__", _knows_the_host),
+    Bug(
+        "a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.operations:TaskOperations.__init__", _knows_the_host
+    ),
     Bug(
         "the end of a job's last attempt is ignored",
         "stackd.engine.slots.job_runs:_undetermined_slots",

@@ -11,14 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from stackd.agent.tasks.task_set import OutOfSequence
-from stackd.api.agent.messages import (
-    FromAgent,
-    FromManager,
-    Goodbye,
-    Hello,
-    SessionMessage,
-    Welcome,
-)
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, SessionMessage, Welcome
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable, first_error
 from stackd.base.ids import Entropy, NodeId

@@ -11,12 +11,7 @@ from stackd.agent.ingress import IngressNode
 from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.tasks.lease_keeper import LeaseKeeper
 from stackd.agent.tasks.task_set import TaskSet
-from stackd.api.agent.messages import (
-    FromAgent,
-    FromManager,
-    Heartbeat,
-    Hello,
-)
+from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello
 from stackd.api.rpc.stream import Stream
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock

@@ -21,13 +21,8 @@ class SharedNetworks:
         self._users: dict[TaskId, TaskRunner] = {}
 
     def add(self, runner: TaskRunner) -> None:
-        id, owner = runner.assignment.id, runner.assignment.network_task
-        runner.is_network_in_use = lambda: any(
-            user.is_started and user.assignment.network_task == id for user in self._users.values()
-        )
-        if owner:
-            self._users[id] = runner
-            runner.has_lost_network = lambda: self._is_ending(owner)
+        if runner.assignment.network_task:
+            self._users[runner.assignment.id] = runner
 
     def remove(self, task: TaskId) -> None:
         self._users.pop(task, None)
@@ -41,6 +36,13 @@ class SharedNetworks:
             if (owner := self._runners.get(user.assignment.network_task)) is not None:
                 owner.reconsider()
 
-    def _is_ending(self, task: TaskId) -> bool:
-        runner = self._runners.get(task)
+    def is_in_use(self, owner: TaskId) -> bool:
+        """Return True while another task runs in the network namespace of `owner`."""
+        return any(user.is_started and user.assignment.network_task == owner for user in self._users.values())
+
+    def is_lost(self, owner: TaskId) -> bool:
+        """Return True if the task `owner` has ended or is about to. A task with its own network namespace has the owner ""."""
+        if not owner:
+            return False
+        runner = self._runners.get(owner)
         return runner is None or runner.assignment.desired > TaskState.COMPLETE or is_terminal(runner.status.state)

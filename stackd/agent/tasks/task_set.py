@@ -19,6 +19,9 @@ from stackd.agent.executor.base import Controller, Executor, TaskContext
 from stackd.agent.executor.network.dynamic_ports import IsFree, Listener, choose_ports, is_port_free
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
+from stackd.agent.tasks.next_action import Surroundings, missing_inputs
+from stackd.agent.tasks.operations import TaskHooks, do_nothing
+from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
@@ -133,7 +136,7 @@ class TaskSet:
 
     def restart(self, runner: TaskRunner) -> None:
         """Run a finished task again, in a new container. That is called off if a leader returns before the old one is gone."""
-        runner.is_restarting = not self._is_host_stopping
+        runner.set_restarting(not self._is_host_stopping)
         runner.reconsider()
 
     def users_of(self, volume: str) -> list[TaskRunner]:
@@ -254,7 +257,7 @@ class TaskSet:
             ):
                 known.clear()
             for runner in self._runners.values():
-                runner.is_restarting = False
+                runner.set_restarting(False)
         elif message.sequence != self._sequence + 1:
             raise OutOfSequence(f"received assignments message {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
@@ -343,7 +346,7 @@ class TaskSet:
         for runner in self._runners.values():
             runner.reconsider()
 
-    def _start_runner(self, stored: StoredTask) -> TaskRunner:
+    def _new_runner(self, stored: StoredTask) -> TaskRunner:
         needs_leader = stored.assignment.has_movable_data or stored.assignment.desired is TaskState.COMPLETE
         contents = self._contents if needs_leader else ChainMap(self._contents, self._saved_contents)
         networks = self._networks if needs_leader else ChainMap(self._networks, self._saved_networks)
@@ -351,13 +354,22 @@ class TaskSet:
             stored.assignment, self._files.with_local_paths(pin_image_digest(stored.spec)), contents, networks
         )
         controller = self._executor.controller(context)
-        runner = TaskRunner(stored, controller, context, self._store, self._on_status, self._clock)
-        runner.is_slot_busy = partial(self._is_slot_busy, stored.assignment)
-        runner.is_volume_locked = partial(self._uses_locked_volume, stored.spec)
-        runner.check_volumes = partial(self.inventory.check, persistent_volumes(stored.spec))
-        runner.fetch_files = partial(self._files.fetch, stored.spec, self._executor.volumes)
-        if self._archive_log is not None:
-            runner.archive_log = partial(self._archive_log, stored.assignment, controller)
+        node = Surroundings(
+            missing_inputs=partial(missing_inputs, stored.spec, context),
+            is_slot_busy=partial(self._is_slot_busy, stored.assignment),
+            is_volume_locked=partial(self._uses_locked_volume, stored.spec),
+            has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
+            is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
+        )
+        hooks = TaskHooks(
+            check_volumes=partial(self.inventory.check, persistent_volumes(stored.spec)),
+            fetch_files=partial(self._files.fetch, stored.spec, self._executor.volumes),
+            archive_log=partial(self._archive_log, stored.assignment, controller) if self._archive_log else do_nothing,
+        )
+        return TaskRunner(TaskProgress(stored, self._store, self._on_status, self._clock), controller, context, node, hooks)
+
+    def _start_runner(self, stored: StoredTask) -> TaskRunner:
+        runner = self._new_runner(stored)
         self._runners[stored.assignment.id] = runner
         self._by_slot.setdefault(stored.assignment.slot, {})[stored.assignment.id] = runner
         self._shared_networks.add(runner)

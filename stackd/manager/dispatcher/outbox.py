@@ -5,14 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 
-from stackd.api.agent.messages import (
-    FromManager,
-    LeaseRenewal,
-    NodeConfig,
-    NodeRequest,
-    RemoveVolumes,
-    RetainedImages,
-)
+from stackd.api.agent.messages import FromManager, LeaseRenewal, NodeConfig, NodeRequest, RemoveVolumes, RetainedImages
 
 
 class Outbox:

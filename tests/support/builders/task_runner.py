@@ -7,6 +7,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.tasks.next_action import Surroundings, missing_inputs
+from stackd.agent.tasks.operations import TaskHooks
+from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import StoredTask
 from stackd.base.ids import BlobDigest
@@ -31,7 +34,9 @@ class RunnerHarness:
         stored = StoredTask(assignment=self.assignment, spec=spec, status=a_status(state=state))
         context = TaskContext(assignment=self.assignment, spec=spec, files=self.contents)
         controller = FakeExecutor(host, clock).controller(context)
-        self.runner = TaskRunner(stored, controller, context, host.states, self._on_status, clock)
+        task = TaskProgress(stored, host.states, self._on_status, clock)
+        node = Surroundings(missing_inputs=lambda: missing_inputs(spec, context))
+        self.runner = TaskRunner(task, controller, context, node, TaskHooks())
 
     def _on_status(self, status: TaskStatus) -> None:
         kept = {task.assignment.id: task.status for task in self.host.states.load()}

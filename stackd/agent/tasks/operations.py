@@ -1,0 +1,182 @@
+"""Carries out the operations on one task as executor calls, and turns their results into statuses.
+
+A state is saved before the operation that it announces (STARTING before `start`), so that a restarted agent knows what to look
+for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.lifecycle import kills_unhealthy
+from stackd.agent.tasks.next_action import Presence
+from stackd.agent.tasks.observer import TaskObserver
+from stackd.agent.tasks.progress import TaskProgress
+from stackd.base.time import Duration
+from stackd.engine.state.task_state import EarlyCheck, TaskState, is_terminal
+
+
+async def do_nothing() -> None:
+    """Stand in for a hook that the node doesn't have."""
+
+
+class TaskHooks(NamedTuple):
+    """The node's work around a task's operations."""
+
+    check_volumes: Callable[[], Awaitable[None]] = do_nothing
+    """Raises TaskFault if a volume doesn't hold the data that the cluster has recorded for it."""
+    fetch_files: Callable[[], Awaitable[None]] = do_nothing
+    """Downloads the files from the stack's git repository that the task bind-mounts."""
+    archive_log: Callable[[], Awaitable[None]] = do_nothing
+    """Keeps the task's log before the task is removed."""
+
+
+class TaskOperations:
+    """The operations on one task's container or process. The caller runs one at a time, and handles their errors."""
+
+    def __init__(self, task: TaskProgress, controller: Controller, context: TaskContext, hooks: TaskHooks) -> None:
+        self.presence = Presence.AS_REPORTED if task.status.state <= TaskState.ASSIGNED else Presence.UNKNOWN
+        self._task = task
+        self._controller = controller
+        self._context = context
+        self._hooks = hooks
+        self._observer = TaskObserver(task, controller)
+
+    async def adopt(self, looked_up: asyncio.Event) -> None:
+        """Find out whether the task's container exists, runs or has exited, for example after an agent restart, and update the
+        task's status. `looked_up` is set even if the lookup fails.
+        """
+        try:
+            found = await self._controller.adopt()
+        finally:
+            looked_up.set()
+        self.presence = Presence.AS_REPORTED
+        state = self._task.status.state
+        if is_terminal(state):
+            return
+        if found is not None and found.exit is not None:
+            await self._finish(found.exit, found.handle)
+        elif _is_lost(state, found):
+            self._task.transition(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
+        elif found is None and state == TaskState.READY:
+            self.presence = Presence.LOST
+
+    async def accept(self) -> None:
+        self._task.transition(TaskState.ACCEPTED, "accepted")
+
+    async def prepare(self) -> None:
+        if self._task.status.state < TaskState.PREPARING:
+            self._task.transition(TaskState.PREPARING, "preparing")
+        await self._hooks.check_volumes()
+        await self._hooks.fetch_files()
+        handle = await self._controller.prepare()
+        self._task.transition(TaskState.READY, "prepared", handle=handle)
+
+    async def prepare_again(self) -> None:
+        """Create a READY task's container again, because it disappeared while the agent was down. The task's state stays
+        READY.
+        """
+        await self._hooks.check_volumes()
+        await self._hooks.fetch_files()
+        handle = await self._controller.prepare()
+        self.presence = Presence.AS_REPORTED
+        self._task.set_message("prepared", handle=handle)
+
+    async def start(self) -> None:
+        if self._task.status.state < TaskState.STARTING:
+            await self._hooks.check_volumes()
+            self._task.transition(TaskState.STARTING, "starting")
+        try:
+            with self._observer.watching_startup():
+                early_check = self._task.assignment.early_check
+                handle = await self._controller.start(
+                    self._count_oom_kills, early=early_check is not None, on_checking=self._report_checking
+                )
+                if handle.is_early and early_check is EarlyCheck.SERVE:
+                    message = "serving, and waiting for a regular health check"
+                    self._task.amend(msgspec.structs.replace(self._task.status, serves_early=True, message=message))
+                    handle = await self._controller.start(self._count_oom_kills)
+        except TaskExitedError as ended:  # it exited during startup, but still has an exit code
+            await self._finish(ended.exit)
+            return
+        self._task.transition(TaskState.RUNNING, "started", handle=handle)
+
+    async def watch(self) -> None:
+        if self._task.is_job:
+            watching = None if self._task.spec.container.attached else self._observer.watching_job()
+        else:
+            watching = self._observer.watching_sockets() if self._task.spec.ports or self._task.assignment.attachments else None
+        with watching or nullcontext(), nullcontext() if kills_unhealthy(self._context) else self._observer.watching_health():
+            ended = await self._controller.wait(self._count_oom_kills)
+        await self._finish(ended)
+
+    async def stop(self) -> None:
+        """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
+        untouched = self._task.status.state <= TaskState.ACCEPTED
+        is_canary = self._task.assignment.is_canary and self._task.status.state is TaskState.RUNNING
+        lines = await self._observer.last_lines() if is_canary else self._task.status.last_lines
+        ended = None if untouched else await self._controller.stop()
+        if ended is not None and self._task.is_job:  # the run may have timed out
+            lines = await self._observer.last_lines()
+        self._task.transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code, last_lines=lines)
+
+    async def fence_off(self) -> None:
+        """Stop the task because this node is cut off from the managers, and another node may soon run its replacement. The
+        manager didn't request the stop, so the task is FAILED.
+        """
+        ended = await self._controller.stop()
+        error = "fenced: this node was cut off from the cluster for longer than its heartbeat lease"
+        self._task.transition(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
+
+    async def stop_for_host(self) -> None:
+        """Stop the task because the host is shutting down. Unless the manager has asked for that meanwhile, the task is FAILED
+        whatever its exit code, so that it is restarted.
+        """
+        ended = await self._controller.stop()
+        exit_code = None if ended is None else ended.code
+        if self._task.assignment.desired > TaskState.COMPLETE:
+            self._task.transition(TaskState.SHUTDOWN, "shutdown", exit_code=exit_code)
+        else:
+            self._task.transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
+
+    async def stop_without_network(self) -> None:
+        """Stop the task because the task whose network namespace it shares is ending.
+
+        It is marked FAILED, so that it is restarted.
+        """
+        ended = await self._controller.stop()
+        error = f"stopped together with the task of service {self._task.spec.network_of}, whose network it shared"
+        self._task.transition(TaskState.FAILED, "shutdown", error=error, exit_code=None if ended is None else ended.code)
+
+    async def remove(self) -> None:
+        await self._hooks.archive_log()
+        await self._controller.remove()
+        self.presence = Presence.REMOVED
+
+    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
+        has_failed = ended.code != 0 or bool(ended.error)
+        state = TaskState.FAILED if has_failed else TaskState.COMPLETE
+        lines = await self._observer.last_lines() if has_failed or not self._task.is_job else ()  # only a job is meant to exit
+        if ended.oom and not self._task.status.oom_kills:
+            self._count_oom_kills(1)
+        self._task.transition(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
+
+    def _report_checking(self, interval: Duration) -> None:
+        self._task.amend(msgspec.structs.replace(self._task.status, check_interval_ns=interval))
+
+    def _count_oom_kills(self, number: int) -> None:
+        """Report that the kernel's OOM killer has killed more of the task's processes."""
+        self._task.amend(msgspec.structs.replace(self._task.status, oom_kills=self._task.status.oom_kills + number))
+
+
+def _is_lost(state: TaskState, found: AdoptedTask | None) -> bool:
+    """Return True if a task that was started no longer exists on the host, or exists but has never run."""
+    if state == TaskState.RUNNING:
+        return found is None or not found.running
+    return state == TaskState.STARTING and found is None

@@ -1,0 +1,140 @@
+"""The assignment and the status of one task, on disk and as reported to the manager.
+
+Invariants: states only increase, and a new state is on disk before it is reported.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+import msgspec
+
+from stackd.agent.executor.base import TaskHandle
+from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
+from stackd.api.agent.messages import Assignment
+from stackd.base.errors import Retry, TaskFault
+from stackd.base.time import Clock
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import TaskState, is_terminal, is_valid_transition
+from stackd.spec.stack import TaskSpec
+
+log = logging.getLogger(__name__)
+
+
+class TaskProgress:
+    """The only writer of one task's saved state. `report` is called with each new status."""
+
+    def __init__(self, task: StoredTask, store: TaskStateStore, report: Callable[[TaskStatus], None], clock: Clock) -> None:
+        self.is_job = task.assignment.desired is TaskState.COMPLETE
+        """True if the task has ever been meant to run to completion."""
+        self._task = task
+        self._store = store
+        self._report = report
+        self._clock = clock
+
+    @property
+    def assignment(self) -> Assignment:
+        return self._task.assignment
+
+    @property
+    def spec(self) -> TaskSpec:
+        return self._task.spec
+
+    @property
+    def status(self) -> TaskStatus:
+        return self._task.status
+
+    def set_assignment(self, assignment: Assignment) -> None:
+        self.is_job = self.is_job or assignment.desired is TaskState.COMPLETE
+        self._task = msgspec.structs.replace(self._task, assignment=assignment)
+        try:
+            self._store.save(self._task)
+        except OSError as exc:
+            # A crash would now lose only the assignment, which the manager resends on every connection.
+            log.warning("failed to save an assignment: task=%s error=%s", assignment.id, exc)
+
+    def amend(self, status: TaskStatus) -> None:
+        """Report new details of the task's status. Its state is unchanged, so the status needn't be saved first."""
+        if status != self.status:
+            self._task = msgspec.structs.replace(self._task, status=status)
+            self._report(status)
+
+    def set_error(self, error: str) -> None:
+        """Report a transient error without changing the task's state."""
+        self.amend(msgspec.structs.replace(self.status, at=self._clock.now(), error=error))
+
+    def set_message(self, message: str, *, handle: TaskHandle | None = None) -> None:
+        """Update the status message without changing the task's state."""
+        if message != self.status.message or self.status.error:
+            self._save_and_report(self.status.state, message, "", self.status.exit_code, handle)
+
+    def transition(
+        self,
+        state: TaskState,
+        message: str,
+        *,
+        error: str = "",
+        exit_code: int | None = None,
+        handle: TaskHandle | None = None,
+        last_lines: tuple[str, ...] = (),
+    ) -> None:
+        """Advance the task to a later state."""
+        if not is_valid_transition(self.status.state, state):
+            raise AssertionError(
+                f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
+            )
+        self._save_and_report(state, message, error, exit_code, handle, last_lines)
+
+    def forget(self) -> None:
+        """Delete the task's saved state. Raises OSError."""
+        self._store.delete(self.assignment.id)
+
+    def _drop_file(self) -> None:
+        try:
+            self.forget()
+        except OSError as exc:
+            raise TaskFault("agent.state.unwritable", f"cannot remove the task's state: {exc}", retry=Retry.LATER) from exc
+
+    def _save_and_report(
+        self,
+        state: TaskState,
+        message: str,
+        error: str,
+        exit_code: int | None,
+        handle: TaskHandle | None,
+        last_lines: tuple[str, ...] = (),
+    ) -> None:
+        """Save a new status to disk, then report it to the manager.
+
+        A terminal status is reported even if the disk is full. If the task has run, its old file stays, and a restarted agent
+        looks the task up on the host. Otherwise the file is deleted, so that a restarted agent doesn't start the task.
+        """
+        before = self.status
+        status = TaskStatus(
+            id=before.id,
+            state=state,
+            at=self._clock.now(),
+            message=message,
+            error=error,
+            exit_code=exit_code,
+            container_id=handle.container_id if handle and handle.container_id else before.container_id,
+            pid=0 if is_terminal(state) else handle.pid if handle and handle.pid else before.pid,
+            running_at=before.running_at,
+            ports=before.ports,
+            last_lines=last_lines,
+            oom_kills=before.oom_kills,
+            check_interval_ns=before.check_interval_ns,
+            image_port=handle.image_port if handle and handle.image_port else before.image_port,
+            failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
+        )
+        task = msgspec.structs.replace(self._task, status=status)
+        try:
+            self._store.save(task)
+        except OSError as exc:
+            if not is_terminal(state):
+                raise TaskFault("agent.state.unwritable", f"cannot write the task's state: {exc}", retry=Retry.LATER) from exc
+            if before.state < TaskState.RUNNING and exit_code is None:
+                self._drop_file()
+        self._task = task
+        self._report(status)
