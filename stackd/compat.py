@@ -176,6 +176,21 @@ RENAMED: dict[str, dict[str, str]] = {
     "stackd.spec.paste_artifacts": {"pasted": "find_pasted_line", "numbered": "has_line_number"},
     "stackd.spec.path_problems": {"PlacedProblems": "PathProblems"},
     "stackd.spec.proxy_labels": {"Labelled": "LabelRoutes"},
+    "stackd.spec.read.container": {
+        "address": "stackd.spec.shorthand:address",
+        "read_name_servers": "stackd.spec.plain.kinds:ADDRESSES.read",
+        "read_shm_size": "stackd.spec.plain.kinds:SIZE.read",
+    },
+    "stackd.spec.read.resources": {
+        "cpu_list": "stackd.spec.shorthand:cpu_list",
+        "read_cpuset": "stackd.spec.plain.kinds:CPU_LIST.read",
+    },
+    "stackd.spec.read.runtime_options": {
+        "MAX_MICROSECONDS": "stackd.spec.plain.kinds:MAX_MICROSECONDS",
+        "cgroup_rule": "stackd.spec.shorthand:cgroup_rule",
+        "read_cgroup_rules": "stackd.spec.plain.kinds:CGROUP_RULES.read",
+        "read_microseconds": "stackd.spec.plain.kinds:MICROSECONDS.read",
+    },
     "stackd.spec.redact": {"without_values": "redact_values"},
     "stackd.spec.resolve.references": {"Links": "ReferenceResolver", "brought": "with_packed_content"},
     "stackd.spec.shorthand": {"understood": "parse_or_default"},

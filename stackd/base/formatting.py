@@ -19,6 +19,16 @@ def format_binary_size(size: int) -> str:
     return f"{value:.4g}TiB"
 
 
+def format_exact_size(size: int) -> str:
+    """Format a byte count for a stack file, in the largest unit that represents it exactly. Return "" for 0."""
+    if not size:
+        return ""
+    for shift, unit in ((30, "G"), (20, "M"), (10, "K")):
+        if size % (1 << shift) == 0:
+            return f"{size >> shift}{unit}"
+    return str(size)
+
+
 def format_short_duration(seconds: float) -> str:
     """Format a duration compactly: "0.4s", "12s", "1m40s", "2h5m"."""
     if seconds < 10:

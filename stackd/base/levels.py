@@ -82,6 +82,11 @@ def required_level(record: Record) -> LevelRequirement:
     return highest
 
 
+def field_level(kind: type[Record], name: str) -> int:
+    """Return the feature level that added the field `name` to a record type."""
+    return next((field.level for field in _newer_fields(kind) if field.name == name), 1)
+
+
 def downgrade(record: R, level: int) -> R:
     """Return `record` with every field added after data format version `level` reset to its default, so that older managers can
     read it.

@@ -23,6 +23,7 @@ from stackd.spec.document import (
     ServiceDocument,
     UpdateDocument,
 )
+from stackd.spec.plain.table import stored_fields
 from stackd.spec.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack import (
     Dependency,
@@ -160,9 +161,8 @@ def limits_of(service: ServiceDocument) -> Resources:
         limits,
         nano_cpus=limits.nano_cpus or service_nano_cpus(service),
         memory_bytes=limits.memory_bytes or service.mem_limit,
-        cpu_shares=service.cpu_shares,
-        cpuset=service.cpuset,
         memory_swap_bytes=service.memswap_limit,
+        **stored_fields(service, Resources),
     )
 
 

@@ -27,6 +27,7 @@ from stackd.spec.document import (
 )
 from stackd.spec.host_paths import host_path
 from stackd.spec.interpolate import SECTIONS, escaped
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.read.value import EXTENSION
 from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.stack import BackupSettings, MountType, Route
@@ -37,7 +38,7 @@ _DURATIONS = frozenset(
 _SIZES = frozenset({"memory", "mem_limit", "mem_reservation", "memswap_limit"})
 """Size fields that `stackd config` prints as a string with the number of bytes and no unit."""
 
-_TRISTATE = frozenset({"init"})
+_TRISTATE = frozenset(key.name for key in PLAIN_KEYS if key.kind.keeps_false)
 """Boolean service fields for which an explicit `false` differs from unset."""
 
 _ALREADY_APPLIED = frozenset({"env_file", "profiles"})

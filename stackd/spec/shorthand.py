@@ -5,6 +5,7 @@ The parsers know nothing about files. They raise StackdError without a position,
 
 from __future__ import annotations
 
+import ipaddress
 import posixpath
 import re
 from collections.abc import Callable, Iterator
@@ -68,6 +69,8 @@ _ULIMITS = "as core cpu data fsize locks memlock msgqueue nice nofile nproc rss 
 ULIMITS = frozenset(_ULIMITS.split())
 """The ulimit names that Docker supports (getrlimit(2))."""
 
+_CPU_LIST = re.compile(r"[0-9]{1,4}(-[0-9]{1,4})?(,[0-9]{1,4}(-[0-9]{1,4})?)*")
+_CGROUP_RULE = re.compile(r"[acb] ([0-9]{1,10}|\*):([0-9]{1,10}|\*) [rwm]{1,3}")
 _DEVICE_PERMISSIONS = re.compile(r"[rwm]{1,3}")
 
 _TMPFS_DEFAULTS = frozenset({"rw", "noexec", "nosuid", "nodev"})
@@ -407,3 +410,31 @@ def resource_kind(text: str) -> str:
         return text
     hint = "use at least three letters, digits, - _ or ., such as gpu"
     raise StackdError("spec.resources.generic", f'"{shortened(text)}" is not a valid generic resource name', hint=hint)
+
+
+def address(text: str) -> str:
+    """Return `text` if it is an IP address. Raises StackdError `spec.address.bad`."""
+    try:
+        ipaddress.ip_address(text)
+    except ValueError as exc:
+        raise StackdError(
+            "spec.address.bad", f'"{text[:60]}" is not a valid IP address', hint="use an address such as 10.0.0.53"
+        ) from exc
+    return text
+
+
+def cpu_list(text: str) -> str:
+    """Return `text` if it is a list of CPU numbers and ranges. Raises StackdError `spec.cpus.bad`."""
+    if _CPU_LIST.fullmatch(text):
+        return text
+    raise StackdError(
+        "spec.cpus.bad", f'"{shortened(text)}" is not a list of CPUs', hint="use numbers and ranges, such as 0-3,8"
+    )
+
+
+def cgroup_rule(text: str) -> str:
+    """Return `text` if it is a rule of the kernel's device cgroup. Raises StackdError `spec.device.bad`."""
+    if _CGROUP_RULE.fullmatch(text):
+        return text
+    hint = 'write TYPE MAJOR:MINOR PERMISSIONS, such as "c 189:* rmw"'
+    raise StackdError("spec.device.bad", f'"{shortened(text)}" is not a valid device cgroup rule', hint=hint)

@@ -20,19 +20,16 @@ from stackd.spec.compose_keys import MAC_ADDRESS
 from stackd.spec.cron import parse_schedule
 from stackd.spec.deploy import JOB_MODES
 from stackd.spec.nodes import shortened
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
-from stackd.spec.read.resources import cpu_list
-from stackd.spec.read.runtime_options import cgroup_rule
 from stackd.spec.rehearsal import DEFAULT_TIMEOUT, TIMEOUT_RULE, is_valid_timeout
 from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
     ALL_DEVICES,
     HOST_NAMESPACES,
-    MAX_CPU_SHARES,
     REPLICAS_MAX,
     BackupSettings,
-    ContainerSpec,
     DeviceRequest,
     FileRef,
     Mount,
@@ -58,19 +55,18 @@ _MODE_MAX = 2**32 - 1
 _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
     (CanarySettings, "tasks"): (1, CANARY_TASKS_MAX),
     (CanarySettings, "time_ns"): (CANARY_TIME_MIN, CANARY_TIME_MAX),
-    (ContainerSpec, "oom_score_adj"): (-1000, 1000),
     (DeviceRequest, "count"): (ALL_DEVICES, INT64_MAX),
     (FileRef, "mode"): (0, _MODE_MAX),
     (Mount, "tmpfs_mode"): (0, _MODE_MAX),
     (Port, "published"): (0, LARGEST_PORT),
     (Port, "target"): (1, LARGEST_PORT),
-    (Resources, "cpu_shares"): (0, MAX_CPU_SHARES),
     (Resources, "memory_swap_bytes"): (-1, INT64_MAX),
     (Route, "port"): (0, LARGEST_PORT),
     (ServiceSettings, "replicas"): (0, REPLICAS_MAX),
     (Ulimit, "hard"): (-1, INT64_MAX),
     (Ulimit, "soft"): (-1, INT64_MAX),
     (UpdateConfig, "max_failure_ratio"): (0, 1),
+    **{(key.record, key.field): key.kind.bounds for key in PLAIN_KEYS if key.kind.bounds},
 }
 """The allowed ranges of numeric spec fields. An unlisted field must be from 0 to INT64_MAX, so that new fields are checked
 too.
@@ -132,10 +128,10 @@ def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:
     for one in spec.networks:
         if one.mac_address and not MAC_ADDRESS.fullmatch(one.mac_address):
             yield InvalidValue("spec.address.bad", f'"{shortened(one.mac_address)}" is not a valid MAC address')
-    if spec.limits.cpuset:
-        yield from _parse_errors(cpu_list, spec.limits.cpuset)
-    for rule in spec.container.device_cgroup_rules:
-        yield from _parse_errors(cgroup_rule, rule)
+    for key in PLAIN_KEYS:
+        if key.kind.enforced is not None:
+            for text in key.items_in(spec):
+                yield from _parse_errors(key.kind.enforced, text)
     for option in (option for mount in spec.container.mounts for option in mount.tmpfs_options):
         if not TMPFS_OPTION.fullmatch(option):
             yield InvalidValue("spec.tmpfs.bad", f'unknown tmpfs option "{shortened(option)}"')

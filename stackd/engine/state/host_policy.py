@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 
 HOST = "host"
@@ -61,6 +62,8 @@ _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
 _ON_DEVICES = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs"})
 """File system types with which a `local` volume mounts a block device of the host, so that the device needs permission."""
 
+_PLAIN_HOST_KEYS = tuple(key for key in PLAIN_KEYS if key.host_access)
+
 
 class HostAccess(NamedTuple):
     """One host resource or privilege that a task requests, such as a bind mount, a device or a capability.
@@ -87,7 +90,7 @@ def host_access_of(spec: TaskSpec) -> Iterator[HostAccess]:
         yield from _mount_access(mount)
     for device in container.devices:
         yield HostAccess(f"uses the device {device.source}", f"devices.{device.target}", device.source)
-    yield from _privilege_access(container)
+    yield from _privilege_access(spec)
     if any(attachment.network == "host" for attachment in spec.networks):
         yield HostAccess("uses the host network", "networks")
 
@@ -168,17 +171,15 @@ def _volume_access(mount: Mount, key: str) -> Iterator[HostAccess]:
         yield HostAccess(f"uses the volume {mount.source}, which mounts {kind or device} from the host", key)
 
 
-def _privilege_access(container: ContainerSpec) -> Iterator[HostAccess]:
+def _privilege_access(spec: TaskSpec) -> Iterator[HostAccess]:
+    container = spec.container
     for name in container.host_namespaces:
         yield HostAccess(f"uses the host's {name} namespace", name)
     if container.device_requests:
         yield HostAccess("requests GPUs", "gpus", GPU_DEVICES)
-    for rule in container.device_cgroup_rules:  # numbers can name any device, including the host's disks
-        yield HostAccess(f"requests the device cgroup rule {rule}", "device_cgroup_rules")
-    if container.annotations:  # runtimes take instructions from them, such as properties of the systemd unit
-        yield HostAccess("passes annotations to the container runtime", "annotations")
-    if container.privileged:
-        yield HostAccess("requests privileged mode", "privileged")
+    for key in _PLAIN_HOST_KEYS:
+        for value in key.items_in(spec):
+            yield HostAccess(key.host_access.format(value=value), key.name)
     for name in container.cap_add:
         if name not in _DEFAULT_CAPABILITIES:
             short = name.removeprefix("CAP_")

@@ -1,11 +1,9 @@
-"""Reads a service's container settings: health check, logging, ulimits, devices, extra hosts and DNS servers."""
+"""Reads a service's container settings: health check, logging, ulimits, devices and extra hosts."""
 
 from __future__ import annotations
 
-import ipaddress
 import re
 
-from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.document import CredentialDocument, HealthcheckDocument, LoggingDocument, UlimitDocument
 from stackd.spec.nodes import shortened
@@ -122,32 +120,6 @@ def _host(value: Value) -> str:
     if address.startswith("[") and address.endswith("]"):
         address = address[1:-1]
     return f"{name}:{address}" if separator else ""
-
-
-def address(text: str) -> str:
-    """Return `text` if it is an IP address. Raises StackdError `spec.address.bad`."""
-    try:
-        ipaddress.ip_address(text)
-    except ValueError as exc:
-        raise StackdError(
-            "spec.address.bad", f'"{text[:60]}" is not a valid IP address', hint="use an address such as 10.0.0.53"
-        ) from exc
-    return text
-
-
-def read_name_servers(value: Value) -> tuple[str, ...]:
-    servers = value.text_or_texts()
-    for item in value.items() if value.is_list() else (value,):
-        item.sound_text(address)
-    return servers
-
-
-def read_shm_size(value: Value) -> str:
-    """Read `shm_size` and keep it as written, as the Docker CLI does."""
-    text = value.scalar_text() or ""
-    if text:
-        value.check_meaning(shorthand.byte_size, text)
-    return text
 
 
 def read_devices(value: Value) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.read.value import EXTENSION, Keys
 
 
@@ -201,14 +202,12 @@ _SERVICE_WITHOUT_EFFECT = {
 }
 
 SERVICE = _keys(
-    "build cap_add cap_drop cgroup_parent cgroupns_mode command configs container_name credential_spec depends_on deploy"
-    " devices dns dns_opt dns_search domainname entrypoint env_file environment expose extends external_links extra_hosts"
-    " group_add healthcheck hostname image init ipc isolation labels links logging mac_address network_mode networks"
-    " oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime secrets"
-    " security_opt shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user userns_mode volumes"
-    " cgroup cpu_period cpu_quota cpu_shares cpus cpuset gpus mem_limit mem_reservation memswap_limit scale uts"
-    " annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules label_file oom_kill_disable storage_opt"
-    f" volumes_from working_dir {EXTENSION}",
+    "blkio_config build cap_add cap_drop cgroup cgroup_parent cgroupns_mode command configs container_name cpu_period"
+    " cpu_quota cpus credential_spec depends_on deploy devices domainname entrypoint env_file environment expose extends"
+    " external_links extra_hosts gpus healthcheck image ipc label_file labels links logging mac_address mem_limit"
+    " mem_reservation memswap_limit network_mode networks pid pids_limit platform ports profiles pull_policy restart scale"
+    " secrets security_opt stop_grace_period tmpfs ulimits userns_mode uts volumes volumes_from"
+    f" {EXTENSION} {' '.join(key.name for key in PLAIN_KEYS)}",
     "models provider",
     ignored=_SERVICE_WITHOUT_EFFECT,
     elsewhere=_WITHIN_DEPLOY | _within("deploy", _DEPLOY) | _within(EXTENSION, SERVICE_EXTENSION),

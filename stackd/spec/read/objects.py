@@ -9,9 +9,9 @@ from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.document import FileObjectDocument, IpamDocument, NetworkDocument, PoolDocument, VolumeDocument
 from stackd.spec.read import keys
-from stackd.spec.read.container import address
 from stackd.spec.read.extension import check_object_extension
 from stackd.spec.read.value import EXTENSION, Fields, Keys, Value
+from stackd.spec.shorthand import address
 
 Check = Callable[[str], str]
 

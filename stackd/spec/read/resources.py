@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import re
-
-from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.document import DeviceRequestDocument
-from stackd.spec.nodes import Scalar, shortened
+from stackd.spec.nodes import Scalar
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text, written
 from stackd.spec.read.value import Value
@@ -15,7 +12,6 @@ from stackd.spec.stack import ALL_DEVICES
 
 _MIN_NANO_CPUS = 1_000_000
 _MIN_MEMORY_BYTES = 4 * 1024 * 1024
-_CPU_LIST = re.compile(r"[0-9]{1,4}(-[0-9]{1,4})?(,[0-9]{1,4}(-[0-9]{1,4})?)*")
 
 
 def read_cpus(value: Value) -> str:
@@ -36,22 +32,6 @@ def read_memory(value: Value) -> int:
 def read_swap_limit(value: Value) -> int:
     """Read `memswap_limit`, the limit for memory and swap together. -1 is unlimited."""
     return -1 if isinstance(value.node, Scalar) and value.node.value in (-1, "-1") else read_memory(value)
-
-
-def read_cpuset(value: Value) -> str:
-    text = value.scalar_text() or ""
-    if text:
-        value.check_meaning(cpu_list, text)
-    return text
-
-
-def cpu_list(text: str) -> str:
-    """Return `text` if it is a list of CPU numbers and ranges. Raises StackdError `spec.cpus.bad`."""
-    if _CPU_LIST.fullmatch(text):
-        return text
-    raise StackdError(
-        "spec.cpus.bad", f'"{shortened(text)}" is not a list of CPUs', hint="use numbers and ranges, such as 0-3,8"
-    )
 
 
 def read_gpus(value: Value) -> tuple[DeviceRequestDocument, ...]:

@@ -1,40 +1,14 @@
-"""Reads the service keys that are passed to the container runtime as they are, such as `blkio_config`."""
+"""Reads a service's `blkio_config`, which is passed to the container runtime as it is."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
-from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
-from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text
 from stackd.spec.read.value import Keys, Value
-
-MAX_MICROSECONDS = 2**31 - 1
-
-_CGROUP_RULE = re.compile(r"[acb] ([0-9]{1,10}|\*):([0-9]{1,10}|\*) [rwm]{1,3}")
-
-
-def read_cgroup_rules(value: Value) -> tuple[str, ...]:
-    return tuple(item.sound_text(cgroup_rule) for item in value.distinct_items())
-
-
-def cgroup_rule(text: str) -> str:
-    """Return `text` if it is a rule of the kernel's device cgroup. Raises StackdError `spec.device.bad`."""
-    if _CGROUP_RULE.fullmatch(text):
-        return text
-    hint = 'write TYPE MAJOR:MINOR PERMISSIONS, such as "c 189:* rmw"'
-    raise StackdError("spec.device.bad", f'"{shortened(text)}" is not a valid device cgroup rule', hint=hint)
-
-
-def read_microseconds(value: Value) -> int:
-    """Read a number of microseconds, or a duration with a unit."""
-    if not value.is_text() or value.text().isdecimal():
-        return value.integer(0, MAX_MICROSECONDS)
-    return value.parsed(shorthand.duration, 0) // 1000
 
 
 def read_block_io(value: Value) -> BlockIo:

@@ -20,6 +20,7 @@ from stackd.spec.document import (
     ServiceDocument,
 )
 from stackd.spec.nodes import Scalar, shortened
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.container import (
@@ -28,8 +29,6 @@ from stackd.spec.read.container import (
     read_healthcheck,
     read_hosts,
     read_logging,
-    read_name_servers,
-    read_shm_size,
     read_ulimits,
 )
 from stackd.spec.read.deploy import read_deploy
@@ -37,14 +36,13 @@ from stackd.spec.read.environment import read_environment
 from stackd.spec.read.extension import read_service_extension
 from stackd.spec.read.mounts import read_mounts, read_references
 from stackd.spec.read.ports import read_ports
-from stackd.spec.read.resources import read_cpus, read_cpuset, read_gpus, read_memory, read_swap_limit
-from stackd.spec.read.runtime_options import read_block_io, read_cgroup_rules, read_microseconds
+from stackd.spec.read.resources import read_cpus, read_gpus, read_memory, read_swap_limit
+from stackd.spec.read.runtime_options import read_block_io
 from stackd.spec.read.value import EXTENSION, Fields, Value
-from stackd.spec.stack import MAX_CPU_SHARES, REPLICAS_MAX, DependencyCondition
+from stackd.spec.stack import REPLICAS_MAX, DependencyCondition
 
 _PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build", "daily", "weekly")
 _PULL_INTERVAL = re.compile(r"every_([0-9]{1,9}[wdhms]){1,5}")
-_ISOLATIONS = ("default", "process", "hyperv")
 _PROFILE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
@@ -80,7 +78,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
     return ServiceDocument(
         name=name,
         path=value.path,
-        annotations=fields.read("annotations", Value.labels, {}),
+        **{key.name: key.kind.read(fields[key.name]) for key in PLAIN_KEYS if key.name in fields},
         blkio_config=fields.read("blkio_config", read_block_io, BlockIo()),
         build=fields.read("build", _build, BuildDocument()),
         cap_add=fields.read("cap_add", _capabilities, ()),
@@ -93,33 +91,21 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         container_name=fields.read("container_name", Value.text, ""),
         cpu_period=fields.read("cpu_period", lambda field: field.integer(0, 1_000_000), 0),
         cpu_quota=fields.read("cpu_quota", lambda field: field.integer(-1), 0),
-        cpu_rt_period=fields.read("cpu_rt_period", read_microseconds, 0),
-        cpu_rt_runtime=fields.read("cpu_rt_runtime", read_microseconds, 0),
-        cpu_shares=fields.read("cpu_shares", lambda field: field.integer(0, MAX_CPU_SHARES), 0),
         cpus=fields.read("cpus", read_cpus, ""),
-        cpuset=fields.read("cpuset", read_cpuset, ""),
         credential_spec=fields.read("credential_spec", read_credentials, CredentialDocument()),
         depends_on=fields.read("depends_on", _dependencies, {}),
         deploy=fields.read("deploy", read_deploy, DeployDocument()),
-        device_cgroup_rules=fields.read("device_cgroup_rules", read_cgroup_rules, ()),
         devices=fields.read("devices", read_devices, ()),
-        dns=fields.read("dns", read_name_servers, ()),
-        dns_opt=fields.read("dns_opt", Value.distinct_texts, ()),
-        dns_search=fields.read("dns_search", Value.text_or_texts, ()),
         domainname=fields.read("domainname", Value.text, ""),
         entrypoint=fields.read("entrypoint", _command, ()),
         environment=fields.read("environment", read_environment, {}),
-        expose=fields.read("expose", _scalars, ()),
+        expose=fields.read("expose", Value.distinct_scalars, ()),
         external_links=fields.read("external_links", Value.distinct_texts, ()),
         extra_hosts=fields.read("extra_hosts", read_hosts, ()),
         gpus=fields.read("gpus", read_gpus, ()),
-        group_add=fields.read("group_add", _scalars, ()),
         healthcheck=fields.read("healthcheck", read_healthcheck, None),
-        hostname=fields.read("hostname", lambda field: field.sound_text(shorthand.hostname), ""),
         image=fields.read("image", lambda field: field.sound_text(shorthand.image), ""),
-        init=fields.read("init", Value.boolean, None),
         ipc=fields.read("ipc", Value.text, ""),
-        isolation=fields.read("isolation", lambda field: field.choice(_ISOLATIONS), ""),
         labels=fields.read("labels", Value.labels, {}),
         links=fields.read("links", Value.distinct_texts, ()),
         logging=fields.read("logging", read_logging, None),
@@ -129,36 +115,23 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         memswap_limit=fields.read("memswap_limit", read_swap_limit, 0),
         network_mode=fields.read("network_mode", Value.text, ""),
         networks=fields.read("networks", _networks, {}),
-        oom_kill_disable=fields.read("oom_kill_disable", Value.boolean, None),
-        oom_score_adj=fields.read("oom_score_adj", lambda field: field.integer(-1000, 1000), 0),
         pid=fields.read("pid", lambda field: "" if field.is_empty() else field.text(), ""),
         pids_limit=fields.read("pids_limit", lambda field: field.integer(-1), 0),
         platform=fields.read("platform", lambda field: field.sound_text(shorthand.platform), ""),
         ports=fields.read("ports", read_ports, ()),
-        privileged=fields.read("privileged", Value.boolean, None),
         profiles=fields.read("profiles", _profiles, ()),
         pull_policy=fields.read("pull_policy", _pull_policy, ""),
-        read_only=fields.read("read_only", Value.boolean, None),
         restart=fields.read("restart", lambda field: field.sound_text(shorthand.restart), ""),
-        runtime=fields.read("runtime", Value.text, ""),
         scale=fields.read("scale", lambda field: field.integer(0, REPLICAS_MAX), None),
         secrets=fields.read("secrets", read_references, ()),
         security_opt=fields.read("security_opt", Value.distinct_texts, ()),
-        shm_size=fields.read("shm_size", read_shm_size, ""),
-        stdin_open=fields.read("stdin_open", Value.boolean, None),
         stop_grace_period=fields.read("stop_grace_period", duration, None),
-        stop_signal=fields.read("stop_signal", lambda field: field.sound_text(shorthand.signal), ""),
-        storage_opt=fields.read("storage_opt", Value.options, {}),
-        sysctls=fields.read("sysctls", Value.labels, {}),
         tmpfs=fields.read("tmpfs", _tmpfs, ()),
-        tty=fields.read("tty", Value.boolean, None),
         ulimits=fields.read("ulimits", read_ulimits, {}),
-        user=fields.read("user", Value.text, ""),
         userns_mode=fields.read("userns_mode", Value.text, ""),
         uts=fields.read("uts", lambda field: field.choice(("host",)), ""),
         volumes=fields.read("volumes", read_mounts, ()),
         volumes_from=fields.read("volumes_from", Value.distinct_texts, ()),
-        working_dir=fields.read("working_dir", lambda field: field.sound_text(shorthand.absolute_path), ""),
         extension=fields.read(EXTENSION, read_service_extension, Extension()),
         extras={name: entry for name, entry in fields.extras().items() if name != EXTENSION},
     )
@@ -246,15 +219,6 @@ def _build(value: Value) -> BuildDocument:
 
 def _capabilities(value: Value) -> tuple[str, ...]:
     return tuple(item.sound_text(shorthand.capability) for item in value.distinct_items())
-
-
-def _scalars(value: Value) -> tuple[str, ...]:
-    """Read a list of strings or numbers."""
-    items = value.distinct_items()
-    for item in items:
-        if item.is_empty():
-            item.expected("a string or a number", "add a value, or remove the line")
-    return tuple(text for item in items if (text := item.scalar_text()) is not None)
 
 
 def _dependencies(value: Value) -> dict[str, DependencyDocument | None]:

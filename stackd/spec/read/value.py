@@ -273,6 +273,14 @@ class Value:
     def distinct_texts(self) -> tuple[str, ...]:
         return tuple([item.text() for item in self.distinct_items()])
 
+    def distinct_scalars(self) -> tuple[str, ...]:
+        """Read a list of strings or numbers."""
+        items = self.distinct_items()
+        for item in items:
+            if item.is_empty():
+                item.expected("a string or a number", "add a value, or remove the line")
+        return tuple(text for item in items if (text := item.scalar_text()) is not None)
+
     def texts(self) -> tuple[str, ...]:
         return tuple([item.text() for item in self.items()])
 

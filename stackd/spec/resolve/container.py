@@ -13,6 +13,7 @@ from stackd.base.time import Duration
 from stackd.spec import shorthand
 from stackd.spec.block_io import BlockIo
 from stackd.spec.document import HealthcheckDocument, ServiceDocument, UlimitDocument
+from stackd.spec.plain.table import stored_fields
 from stackd.spec.read.container import CDI_DEVICE
 from stackd.spec.shorthand import parse_or_default
 from stackd.spec.stack import (
@@ -44,47 +45,24 @@ def container_of(
         entrypoint=service.entrypoint or None,
         command=service.command or None,
         env=environment_of(service),
-        working_dir=service.working_dir,
-        user=service.user,
-        hostname=service.hostname,
         labels=pairs(service.labels),
         healthcheck=_healthcheck(service.healthcheck),
-        stop_signal=service.stop_signal,
         stop_grace_ns=_DEFAULT.stop_grace_ns if grace is None else grace,
         mounts=tuple(sorted((*mounts, *_tmpfs(service)), key=lambda mount: mount.target)),
         configs=configs,
         secrets=secrets,
-        tty=bool(service.tty),
-        stdin_open=bool(service.stdin_open),
-        read_only=bool(service.read_only),
-        init=service.init,
-        groups=tuple(sorted(set(service.group_add))),
         cap_add=cap_add,
         cap_drop=cap_drop,
-        privileged=bool(service.privileged),
         devices=_devices(service.devices),
-        sysctls=pairs(service.sysctls),
         ulimits=tuple(_ulimit(name, limit) for name, limit in sorted(service.ulimits.items())),
-        shm_size_bytes=parse_or_default(shorthand.byte_size, service.shm_size, 0),
-        oom_score_adj=service.oom_score_adj,
         hosts=hosts_of(service.extra_hosts),
-        dns_servers=service.dns,
-        dns_search=service.dns_search,
-        dns_options=service.dns_opt,
-        runtime=service.runtime,
         platform=service.platform,
         pull_policy="missing" if service.pull_policy == "if_not_present" else service.pull_policy,
-        isolation=service.isolation,
         security_options=tuple(sorted(set(service.security_opt))),
         host_namespaces=tuple(name for name in ("cgroup", "uts") if getattr(service, name) == "host"),
         device_requests=(*_device_requests(service), *_cdi_requests(service.devices)),
-        annotations=pairs(service.annotations),
         blkio_config=None if service.blkio_config == BlockIo() else service.blkio_config,
-        cpu_rt_period=service.cpu_rt_period,
-        cpu_rt_runtime=service.cpu_rt_runtime,
-        device_cgroup_rules=tuple(sorted(set(service.device_cgroup_rules))),
-        oom_kill_disable=bool(service.oom_kill_disable),
-        storage_opt=pairs(service.storage_opt),
+        **stored_fields(service, ContainerSpec),
     )
 
 

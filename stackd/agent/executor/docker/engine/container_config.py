@@ -17,6 +17,9 @@ from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND
 from stackd.spec.block_io import BlockIo, DeviceRate
+from stackd.spec.plain.docker import docker_fields
+from stackd.spec.plain.key import Section
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import (
     CDI_DRIVER,
     ContainerSpec,
@@ -94,7 +97,7 @@ def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
     mounts = container.mounts
     wanted = (
         ("mac_address on several networks", (1, 44), sum(bool(one.mac_address) for one in spec.networks) > 1),
-        ("annotations", (1, 43), bool(container.annotations)),
+        *((key.name, key.docker.api, bool(key.items_in(spec))) for key in PLAIN_KEYS),
         ("a CDI device", (1, 44), any(request.driver == CDI_DRIVER for request in container.device_requests)),
         ("volume.subpath", (1, 45), any(mount.subpath for mount in mounts if mount.type is MountType.VOLUME)),
         ("an image mount", (1, 48), any(mount.type is MountType.IMAGE for mount in mounts)),
@@ -182,6 +185,7 @@ def create_body(
         "StopTimeout": -(-spec.stop_grace_ns // SECOND),
         "ExposedPorts": {_port_key(port): {} for port in context.spec.ports},
         "HostConfig": _host_config(context, files, endpoints),
+        **docker_fields(context.spec, Section.CONFIG),
     }
     if endpoints and endpoints[0].endpoint:
         body["NetworkingConfig"] = {"EndpointsConfig": {endpoints[0].name: endpoints[0].endpoint}}
@@ -194,14 +198,8 @@ def create_body(
         body["Healthcheck"] = _healthcheck(spec.healthcheck)
     return body | _without_empty(
         {
-            "WorkingDir": spec.working_dir,
-            "User": spec.user,
-            "Hostname": spec.hostname,
             "Domainname": spec.domainname,
             "MacAddress": endpoints[0].mac_address if endpoints else "",  # before API 1.44, that of the endpoint is ignored
-            "StopSignal": spec.stop_signal,
-            "Tty": spec.tty,
-            "OpenStdin": spec.stdin_open,
             "StdinOnce": spec.stdin_open and spec.attached,
         }
     )
@@ -226,6 +224,7 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
         "PortBindings": _port_bindings(task.ports),
         **_resources(task.limits, task.reservations),
         **_privileges(container),
+        **docker_fields(task, Section.HOST),
         **_without_empty(
             {
                 "Binds": [_bind(mount) for mount in container.mounts if mount.create_host_path or mount.relabel],
@@ -233,18 +232,7 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
                 "DeviceRequests": [_device_request(request) for request in container.device_requests],
                 **{_NAMESPACE_MODES[name]: "host" for name in container.host_namespaces},
                 "ExtraHosts": [_extra_host(line) for line in container.hosts],
-                "Dns": list(container.dns_servers),
-                "DnsSearch": list(container.dns_search),
-                "DnsOptions": list(container.dns_options),
                 "LogConfig": _log_config(task.log),
-                "Runtime": container.runtime,
-                "Isolation": container.isolation,
-                "Annotations": dict(container.annotations),
-                "CpuRealtimePeriod": container.cpu_rt_period,
-                "CpuRealtimeRuntime": container.cpu_rt_runtime,
-                "DeviceCgroupRules": list(container.device_cgroup_rules),
-                "OomKillDisable": container.oom_kill_disable,
-                "StorageOpt": dict(container.storage_opt),
                 **_block_io(container.blkio_config or BlockIo()),
             }
         ),
@@ -287,27 +275,18 @@ def _device_request(request: DeviceRequest) -> Body:
 
 def _privileges(container: ContainerSpec) -> Body:
     """Return the `HostConfig` fields for privileges, devices and limits that differ from Docker's defaults."""
-    rights = _without_empty(
+    return _without_empty(
         {
-            "ReadonlyRootfs": container.read_only,
-            "Privileged": container.privileged,
-            "GroupAdd": list(container.groups),
             "CapAdd": list(container.cap_add),
             "CapDrop": list(container.cap_drop),
             "Devices": [
                 {"PathOnHost": device.source, "PathInContainer": device.target, "CgroupPermissions": device.permissions}
                 for device in container.devices
             ],
-            "Sysctls": dict(container.sysctls),
             "Ulimits": [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in container.ulimits],
-            "ShmSize": container.shm_size_bytes,
-            "OomScoreAdj": container.oom_score_adj,
             "SecurityOpt": [*container.security_options, *_credentials(container)],
         }
     )
-    if container.init is not None:
-        rights["Init"] = container.init
-    return rights
 
 
 def _credentials(container: ContainerSpec) -> tuple[str, ...]:
@@ -334,8 +313,6 @@ def _resources(limits: Resources, reservations: Resources) -> Body:
             "NanoCpus": limits.nano_cpus,
             "Memory": limits.memory_bytes,
             "MemorySwap": limits.memory_swap_bytes,
-            "CpuShares": limits.cpu_shares,
-            "CpusetCpus": limits.cpuset,
             "PidsLimit": limits.pids,
             "MemoryReservation": reservations.memory_bytes,
         }

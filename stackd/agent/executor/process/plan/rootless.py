@@ -12,8 +12,10 @@ import msgspec
 
 from stackd import images
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.process.plan.unsupported import keys_that_need
 from stackd.base.errors import TaskFault
-from stackd.spec.stack import ContainerSpec, NetworkAttachment, TaskSpec
+from stackd.spec.plain.key import Need
+from stackd.spec.stack import NetworkAttachment, TaskSpec
 
 _CAP_NET_ADMIN, _CAP_SYS_ADMIN = 12, 21
 _USERNS_PROBE = (
@@ -68,22 +70,12 @@ def check_rootless(spec: TaskSpec) -> None:
     user, _, group = container.user.partition(":")
     if user not in _ROOT or group not in _ROOT:
         raise _needs_root(f"user {container.user}")
-    for name, is_set in _only_with_root(container).items():
-        if is_set:
-            raise _needs_root(name)
-
-
-def _only_with_root(container: ContainerSpec) -> dict[str, bool]:
-    return {
-        "group_add": bool(container.groups),
-        "privileged": container.privileged,
-        "devices": bool(container.devices),
-        "sysctls": bool(container.sysctls),
-        "a negative oom_score_adj": container.oom_score_adj < 0,
-        "a config or secret of another user": any(
-            {ref.uid, ref.gid} - {"", "0"} for ref in (*container.configs, *container.secrets)
-        ),
-    }
+    for subject, _ in keys_that_need(spec, Need.ROOT):
+        raise _needs_root(subject)
+    if container.devices:
+        raise _needs_root("devices")
+    if any({ref.uid, ref.gid} - {"", "0"} for ref in (*container.configs, *container.secrets)):
+        raise _needs_root("a config or secret of another user")
 
 
 def _needs_root(what: str) -> TaskFault:

@@ -18,6 +18,8 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.engine.state.model import OVERLAY
 from stackd.engine.state.values import NodeDescription
+from stackd.spec.plain.key import Need
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import CONTAINER, ContainerSpec, LogDriver, Mount, MountType, NetworkSpec, TaskSpec
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
@@ -41,8 +43,10 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
     container = spec.container
     for message in _unsupported(container, node, runs_image(spec)):
         raise TaskFault("agent.process.unsupported", message)
-    if spec.limits.cpuset:
-        raise TaskFault("agent.process.unsupported", "cpuset requires the Docker executor", hint="limit the task with cpus")
+    for subject, hint in keys_that_need(spec, Need.DOCKER):
+        raise TaskFault("agent.process.unsupported", f"{subject} requires the Docker executor", hint=hint)
+    for subject, hint in keys_that_need(spec, Need.WINDOWS):
+        raise TaskFault("agent.process.unsupported", f"{subject} is only supported on Windows", hint=hint)
     for mount in container.mounts:
         _check_mount(mount)
     _check_log(spec.log)
@@ -54,6 +58,14 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
         _check_unprivileged(spec)
     if not has_assigned_port and (host_network(spec) or not isolated):
         _check_ports(spec)
+
+
+def keys_that_need(spec: TaskSpec, *needs: Need) -> Iterator[tuple[str, str | None]]:
+    """Yield the subject and the hint of a refusal, for each plain key whose value in the task needs one of `needs`."""
+    for key in PLAIN_KEYS:
+        support, value = key.process, key.value_in(spec)
+        if support.needs in needs and key.kind.is_set(value) and support.when(value):
+            yield support.subject.format(name=key.name, value=value), support.hint
 
 
 def with_assigned_executor(context: TaskContext) -> TaskContext:
@@ -92,18 +104,13 @@ def host_network(spec: TaskSpec) -> bool:
 
 def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: bool) -> Iterator[str]:
     """Yield an error message for each unsupported setting, such as those that need an OCI runtime, Windows or an image."""
-    if container.runtime:
-        yield f"runtime {container.runtime} requires the Docker executor"
     for name in container.host_namespaces:
         if name != "userns":  # tasks run in the host's user namespace anyway
             yield f"sharing the host's {name} namespace requires the Docker executor"
     if container.device_requests:
         yield "gpus and CDI devices require the Docker executor; without it, list the device files under devices"
-    for key in ("blkio_config", "cpu_rt_period", "cpu_rt_runtime", "oom_kill_disable", "storage_opt"):
-        if getattr(container, key):
-            yield f"{key} requires the Docker executor"
-    if container.isolation not in ("", "default"):
-        yield f"isolation {container.isolation} is only supported on Windows"
+    if container.blkio_config:
+        yield "blkio_config requires the Docker executor"
     if container.credentials is not None:
         yield "credential specs are only supported on Windows"
     if container.pull_policy not in _NO_PULL_POLICIES and not has_image:
@@ -208,7 +215,7 @@ def _check_unprivileged(spec: TaskSpec) -> None:
         *(f"the secret {ref.source} at {ref.target}" for ref in container.secrets),
         *(f"the {mount.type} mount at {mount.target}" for mount in container.mounts),
         *([f"user {container.user}"] if container.user and not _is_self(container.user) else []),
-        *([f"hostname {container.hostname}"] if container.hostname else []),
+        *(subject for subject, _ in keys_that_need(spec, Need.NAMESPACES, Need.ROOT)),
         *(f"network {one.network}" for one in spec.networks if one.network == "none"),
         *(key for key, value in _root_only(container).items() if value),
     ]
@@ -223,20 +230,10 @@ def _check_unprivileged(spec: TaskSpec) -> None:
 def _root_only(container: ContainerSpec) -> dict[str, object]:
     """Return the values of the settings that need namespaces or privileges, by stack file key."""
     return {
-        "init: false": container.init is False,
-        "read_only": container.read_only,
-        "group_add": container.groups,
         "cap_add": container.cap_add,
         "cap_drop": container.cap_drop,
-        "privileged": container.privileged,
         "devices": container.devices,
-        "sysctls": container.sysctls,
-        "shm_size": container.shm_size_bytes,
-        "a negative oom_score_adj": container.oom_score_adj < 0,
         "extra_hosts": container.hosts,
-        "dns": container.dns_servers,
-        "dns_search": container.dns_search,
-        "dns_opt": container.dns_options,
     }
 
 
