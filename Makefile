@@ -35,7 +35,7 @@ define environment
 endef
 
 .PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak explore commits mutants mutants-quick release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack soak explore commits mutants mutants-quick release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -148,6 +148,9 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 
 cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
 	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
+
+key-reference: $(STAMP)  ## write the table of plain keys into the JSON schema and docs/reference/stack-file.md
+	$(BIN)/python -m docs.key_reference
 
 build/docs/.installed: packaging/requirements-docs.txt
 	$(PYTHON) -m venv $(@D)

@@ -4,7 +4,8 @@ The stack file loader does not use its schema: the readers in `read/` give bette
 Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings`).
 
 The schemas are in this package so that the wheel includes them. `schemas/` has copies rather than symlinks, because an editor
-that fetches a symlink by URL gets only the link text. Tests keep the copies identical.
+that fetches a symlink by URL gets only the link text. `make key-reference` writes the plain keys (`spec.plain`) into the
+stack file's schema and copies it. Tests keep the copies identical.
 """
 
 from __future__ import annotations

@@ -52,12 +52,14 @@ class Need(enum.Enum):
 class ProcessSupport:
     """The condition under which the process executor accepts a key: it `needs` something for the values that `when` selects.
 
-    `subject` and `hint` go into the refusal. `subject` may use {name} and {value}.
+    `condition` says `when` in words, for the reference. `subject` and `hint` go into the refusal. `subject` may use {name} and
+    {value}.
     """
 
     needs: Need
     subject: str = "{name}"
     when: Callable[[Any], bool] = bool
+    condition: str = ""
     hint: str | None = None
 
 

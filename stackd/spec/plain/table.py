@@ -46,7 +46,7 @@ PLAIN_KEYS = (
         kinds.OPTIONAL_FLAG,
         "If true, runs an init process in the container that reaps zombie processes.",
         DockerField(_HOST, "Init"),
-        ProcessSupport(Need.NAMESPACES, "{name}: false", when=lambda value: value is False),
+        ProcessSupport(Need.NAMESPACES, "{name}: false", when=lambda value: value is False, condition="if false"),
     ),
     PlainKey(
         "tty",
@@ -113,7 +113,7 @@ PLAIN_KEYS = (
         kinds.choice("default", "process", "hyperv"),
         "The container isolation technology on Windows.",
         DockerField(_HOST, "Isolation", default="default", varies=True),
-        ProcessSupport(Need.WINDOWS, "{name} {value}", when=lambda value: value != "default"),
+        ProcessSupport(Need.WINDOWS, "{name} {value}", when=lambda value: value != "default", condition="unless `default`"),
     ),
     PlainKey(
         "read_only",
@@ -197,7 +197,7 @@ PLAIN_KEYS = (
         kinds.integer(-1000, 1000),
         "Adjusts how likely the kernel is to kill the container when memory runs out.",
         DockerField(_HOST, "OomScoreAdj"),
-        ProcessSupport(Need.ROOT, "a negative {name}", when=lambda value: value < 0),
+        ProcessSupport(Need.ROOT, "a negative {name}", when=lambda value: value < 0, condition="if negative"),
     ),
     PlainKey(
         "oom_kill_disable",
