@@ -15,6 +15,7 @@ import msgspec
 from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
+from stackd.spec.plain.table import PLAIN_KEYS
 
 _SECTIONS = {
     "mode": "deploy.mode",
@@ -41,13 +42,15 @@ _SECTIONS = {
     "docker_socket": "x-stackd.docker_socket",
     "exposed_ports": "expose",
     "network_of": "network_mode",
-    "limits.cpu_shares": "cpu_shares",
-    "limits.cpuset": "cpuset",
     "limits.memory_swap_bytes": "memswap_limit",
     "container.device_requests": "gpus",
     "container.env": "environment",
     "container.mounts": "volumes",
     "container.stop_grace_ns": "stop_grace_period",
+    "container.hosts": "extra_hosts",
+    "container.security_options": "security_opt",
+    "container.credentials": "credential_spec",
+    **{key.path: key.name for key in PLAIN_KEYS},
 }
 """Maps spec fields to stack file keys. The other fields of `container` have the same name in both."""
 

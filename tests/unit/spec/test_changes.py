@@ -24,6 +24,10 @@ from stackd.spec.changes import file_key, format_change
         ("reservations.memory_bytes", "deploy.resources.reservations.memory"),
         ("placement.constraints", "deploy.placement.constraints"),
         ("ports", "ports"),
+        ("container.groups", "group_add"),
+        ("container.shm_size_bytes", "shm_size"),
+        ("container.hosts", "extra_hosts"),
+        ("limits.cpuset", "cpuset"),
     ],
 )
 def test_spec_field_maps_to_its_stack_file_key(field: str, key: str) -> None:
