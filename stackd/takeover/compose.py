@@ -8,6 +8,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
+import msgspec
+
+from stackd.spec.plain.docker import file_keys
+from stackd.spec.plain.key import Section
 from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.takeover.container_types import NETWORK, PROJECT, Config, Container, Engine, HostConfig, MountPoint
 from stackd.takeover.names import KeyAllocator, folder_of
@@ -15,7 +19,6 @@ from stackd.takeover.result import Body, ImportedStack, Note, non_empty
 from stackd.takeover.service import cpus_text, environment_of, healthcheck_body, size_text
 
 _COMPOSE = "com.docker.compose."
-_DEFAULT_SHM_BYTES = 64 << 20
 
 
 def import_project(engine: Engine, project: str) -> ImportedStack:
@@ -55,8 +58,8 @@ class _Writer:
         return non_empty(
             image=config.image,
             container_name=_own_name(first),
-            hostname=config.hostname if not first.id.startswith(config.hostname) else None,
             **_process(config, base),
+            **_plain_config(first, base),
             labels={
                 label: value
                 for label, value in config.labels.items()
@@ -124,7 +127,7 @@ def _own_name(container: Container) -> str | None:
 
 
 def _process(config: Config, base: Config) -> Body:
-    """Return the stack file keys for those of a container's process settings (command, environment, user and so on) that differ
+    """Return the stack file keys for those of a container's process settings (command, environment and so on) that differ
     from the defaults of its image, `base`.
 
     Overriding the entrypoint clears the image's command, so the command is then written too.
@@ -135,11 +138,6 @@ def _process(config: Config, base: Config) -> Body:
         entrypoint=list(config.entrypoint) if own_entrypoint else None,
         command=list(config.cmd) if is_own_command else None,
         environment=environment_of([one for one in config.env if one not in base.env]),
-        user=config.user if config.user != base.user else None,
-        working_dir=config.working_dir if config.working_dir != base.working_dir else None,
-        tty=config.tty or None,
-        stdin_open=config.open_stdin or None,
-        stop_signal=config.stop_signal if config.stop_signal != base.stop_signal else None,
         stop_grace_period=f"{config.stop_timeout}s" if config.stop_timeout not in (None, 10) else None,
         healthcheck=healthcheck_body(config.healthcheck)
         if config.healthcheck is not None and config.healthcheck != base.healthcheck
@@ -147,28 +145,25 @@ def _process(config: Config, base: Config) -> Body:
     )
 
 
+def _plain_config(container: Container, base: Config) -> Body:
+    """Return the plain keys of a container's `Config`, without the host name that Docker derives from its ID."""
+    keys = file_keys(msgspec.to_builtins(container.config), Section.CONFIG, msgspec.to_builtins(base))
+    return {name: value for name, value in keys.items() if name != "hostname" or not container.id.startswith(value)}
+
+
 def _host_settings(host: HostConfig) -> Body:
     devices = (f"{one.path_on_host}:{one.path_in_container}:{one.cgroup_permissions}" for one in host.devices)
+    plain = file_keys(msgspec.to_builtins(host), Section.HOST, {})
     return non_empty(
-        privileged=host.privileged or None,
-        read_only=host.readonly_rootfs or None,
-        init=host.init,
+        **plain,
         pid=host.pid_mode or None,
         ipc=host.ipc_mode if host.ipc_mode not in ("", "private", "shareable") else None,
-        cpu_shares=host.cpu_shares or None,
-        cpuset=host.cpuset_cpus or None,
         cap_add=list(host.cap_add),
         cap_drop=list(host.cap_drop),
-        group_add=list(host.group_add),
         devices=[device.removesuffix(":rwm") for device in devices],
         extra_hosts=list(host.extra_hosts),
-        dns=list(host.dns),
-        dns_search=list(host.dns_search),
-        dns_opt=list(host.dns_options),
-        security_opt=list(host.security_opt) if not host.privileged else None,
-        sysctls=host.sysctls,
+        security_opt=list(host.security_opt) if "privileged" not in plain else None,
         ulimits={limit.name: {"soft": limit.soft, "hard": limit.hard} for limit in host.ulimits},
-        shm_size=size_text(host.shm_size) if host.shm_size != _DEFAULT_SHM_BYTES else None,
     )
 
 

@@ -4,8 +4,12 @@ express.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
+from stackd.spec.plain.key import Section
+from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.takeover.swarm_types import ApiObject, Healthcheck, Labels, Ulimit
 
 PROJECT = "com.docker.compose.project"
@@ -17,20 +21,25 @@ FOLDER = "com.docker.compose.project.working_dir"
 FILES = "com.docker.compose.project.config_files"
 
 
+def _with_plain_keys(section: Section) -> Callable[[type], type]:
+    """Return a class decorator that adds the fields of the plain keys in `section`, so that decoding checks and keeps them."""
+    fields = [
+        (key.name, key.kind.json_type | None, msgspec.field(name=key.docker.name, default=None))
+        for key in PLAIN_KEYS
+        if key.docker.section is section
+    ]
+    return lambda base: msgspec.defstruct(base.__name__, fields, bases=(base,), module=__name__)
+
+
+@_with_plain_keys(Section.CONFIG)
 class Config(ApiObject, frozen=True):
     """The configuration of a container, or the defaults of an image."""
 
     image: str = ""
-    hostname: str = ""
-    user: str = ""
-    working_dir: str = ""
     env: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
     entrypoint: tuple[str, ...] = ()
     labels: Labels = msgspec.field(default_factory=dict)
-    tty: bool = False
-    open_stdin: bool = False
-    stop_signal: str = ""
     stop_timeout: int | None = None
     healthcheck: Healthcheck | None = None
 
@@ -56,31 +65,21 @@ class Device(ApiObject, frozen=True):
     cgroup_permissions: str = "rwm"
 
 
+@_with_plain_keys(Section.HOST)
 class HostConfig(ApiObject, frozen=True):
     network_mode: str = ""
     pid_mode: str = ""
     ipc_mode: str = ""
-    cpu_shares: int = 0
-    cpuset_cpus: str = ""
     port_bindings: dict[str, tuple[Binding, ...]] = msgspec.field(default_factory=dict)
     restart_policy: RestartPolicy = RestartPolicy()
     log_config: LogConfig = LogConfig()
-    privileged: bool = False
-    readonly_rootfs: bool = False
-    init: bool | None = None
     cap_add: tuple[str, ...] = ()
     cap_drop: tuple[str, ...] = ()
-    group_add: tuple[str, ...] = ()
     devices: tuple[Device, ...] = ()
     extra_hosts: tuple[str, ...] = ()
-    dns: tuple[str, ...] = ()
-    dns_search: tuple[str, ...] = ()
-    dns_options: tuple[str, ...] = ()
     security_opt: tuple[str, ...] = ()
-    sysctls: Labels = msgspec.field(default_factory=dict)
     ulimits: tuple[Ulimit, ...] = ()
     tmpfs: Labels = msgspec.field(default_factory=dict)
-    shm_size: int = 0
     nano_cpus: int = 0
     memory: int = 0
     memory_reservation: int = 0

@@ -12,11 +12,11 @@ from typing import Any
 from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.api.transport.paths import TASK_SOCKET_NAME
 from stackd.spec.docker_socket import USUAL_PATHS
+from stackd.spec.plain.docker import differing_keys
+from stackd.spec.plain.key import Section
 
 _SYSTEM_LABEL_PREFIXES = ("com.docker.", "stackd.")
 """Prefixes of the labels that Compose, Swarm and stackd add to containers."""
-
-_DEFAULT_SHM_BYTES = 64 << 20
 
 
 def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
@@ -47,14 +47,7 @@ def _config_differences(body: Body, config: Body, base: Body) -> Iterator[str]:
     labels = {**(base.get("Labels") or {}), **body["Labels"]}
     if _user_labels(labels) != _user_labels(config.get("Labels") or {}):
         yield "labels"
-    for key, name in (("User", "user"), ("WorkingDir", "working_dir"), ("StopSignal", "stop_signal")):
-        if (body.get(key) or base.get(key) or "") != (config.get(key) or ""):
-            yield name
-    if "Hostname" in body and body["Hostname"] != config.get("Hostname"):
-        yield "hostname"
-    for key, name in (("Tty", "tty"), ("OpenStdin", "stdin_open")):
-        if bool(body.get(key)) != bool(config.get(key)):
-            yield name
+    yield from differing_keys(body, config, Section.CONFIG, base)
     if _health(body.get("Healthcheck"), base) != _health(config.get("Healthcheck"), base):
         yield "healthcheck"
 
@@ -64,6 +57,7 @@ def _host_config_differences(body: Body, container: Body) -> Iterator[str]:
     for key, (name, normalize) in _SETTINGS.items():
         if normalize(wanted.get(key)) != normalize(present.get(key)):
             yield name
+    yield from differing_keys(wanted, present, Section.HOST, {})
     log, own_log = wanted.get("LogConfig"), present.get("LogConfig") or {}
     if log and (log["Type"], log["Config"]) != (own_log.get("Type"), own_log.get("Config") or {}):
         yield "logging"
@@ -155,49 +149,27 @@ def _is_host(mode: str | None) -> bool:
     return mode == "host"
 
 
-def _shm(value: int | None) -> int:
-    return value or _DEFAULT_SHM_BYTES
-
-
 def _limit(value: int | None) -> int:
     """Normalize a resource limit. Docker writes -1 or null for unlimited."""
     return max(value or 0, 0)
 
 
-def _mapping(value: Mapping[str, str] | None) -> dict[str, str]:
-    return dict(value or {})
-
-
 _SETTINGS: Mapping[str, tuple[str, Callable[[Any], Any]]] = {
     "PortBindings": ("ports", _ports),
-    "Privileged": ("privileged", bool),
-    "ReadonlyRootfs": ("read_only", bool),
-    "Init": ("init", bool),
     "CapAdd": ("cap_add", _capabilities),
     "CapDrop": ("cap_drop", _capabilities),
-    "GroupAdd": ("group_add", _set),
     "Devices": ("devices", _set),
     "SecurityOpt": ("security_opt", _set),
-    "Sysctls": ("sysctls", _mapping),
     "Ulimits": ("ulimits", _set),
     "ExtraHosts": ("extra_hosts", _set),
-    "Dns": ("dns", _set),
-    "DnsSearch": ("dns_search", _set),
-    "DnsOptions": ("dns_opt", _set),
-    "ShmSize": ("shm_size", _shm),
-    "OomScoreAdj": ("oom_score_adj", _limit),
     "PidMode": ("pid", _is_host),
     "IpcMode": ("ipc", _is_host),
     "UTSMode": ("uts", _is_host),
     "DeviceRequests": ("gpus", bool),
-    "DeviceCgroupRules": ("device_cgroup_rules", _set),
-    "OomKillDisable": ("oom_kill_disable", bool),
-    "StorageOpt": ("storage_opt", _mapping),
-    "CpuShares": ("cpu_shares", _limit),
-    "CpusetCpus": ("cpuset", lambda value: value or ""),
     "NanoCpus": ("deploy.resources.limits.cpus", _limit),
     "Memory": ("deploy.resources.limits.memory", _limit),
     "PidsLimit": ("deploy.resources.limits.pids", _limit),
     "MemoryReservation": ("deploy.resources.reservations.memory", _limit),
 }
-"""The `HostConfig` fields to compare, each with its stack file key and a function that normalizes its value."""
+"""The `HostConfig` fields to compare besides plain keys, each with its stack file key and a function that normalizes its value.
+"""
