@@ -6,6 +6,7 @@ import json
 import re
 from pathlib import Path
 
+from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.plain.key import Need, PlainKey
 from stackd.spec.plain.table import PLAIN_KEYS
 
@@ -30,6 +31,8 @@ def _schema() -> str:
     service = schema["definitions"]["service"]
     plain = {key.name: {"description": key.help, **key.kind.schema} for key in PLAIN_KEYS}
     service["properties"] = dict(sorted((service["properties"] | plain).items()))
+    confirm = schema["definitions"]["service_extension"]["properties"]["confirm"]
+    confirm["items"]["anyOf"][0]["enum"] = [*CONFIRMABLE, ""]
     return json.dumps(schema, indent=2, ensure_ascii=False) + "\n"
 
 
@@ -43,6 +46,8 @@ def _row(key: PlainKey) -> str:
         needs.append("`host`")
     if key.level > 1:
         needs.append(f"level {key.level}")
+    if key.opt_in:
+        needs.append("[`confirm`](#services-that-were-deployed-with-a-key-ignored)")
     return f"| `{key.name}` | {key.kind.summary} | {key.help} | {', '.join(needs)} |"
 
 

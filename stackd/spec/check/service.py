@@ -20,6 +20,7 @@ from stackd.spec.document import (
 )
 from stackd.spec.nodes import shortened
 from stackd.spec.path_problems import PathProblems
+from stackd.spec.plain.table import unconfirmed_keys
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 
 
@@ -32,6 +33,7 @@ def check_service(service: ServiceDocument, problems: PathProblems) -> None:
     checker.check_max_replicas_per_node()
     checker.check_resources()
     checker.check_synonyms()
+    checker.check_confirmations()
     if service.healthcheck is not None:
         checker.check_healthcheck(service.healthcheck)
     checker.check_targets()
@@ -58,6 +60,11 @@ class _Checker:
         if self._service.pull_policy == "build":
             at, hint = f"{self._path}.pull_policy", "add a build section and use `stackd apply --build`, or remove the key"
             self._problems.error("spec.value.choice", f"{at} is build, but nodes never build images", at, hint)
+
+    def check_confirmations(self) -> None:
+        for name in unconfirmed_keys(self._service):
+            path, hint = f"{self._path}.{name}", f"add `x-stackd: {{confirm: [{name}]}}` to the service"
+            self._problems.key_warning("spec.key.ignored", f"{path} has no effect unless it is confirmed", path, hint)
 
     def check_mode(self) -> None:
         deploy, mode = self._service.deploy, mode_of(self._service)

@@ -70,6 +70,8 @@ class PlainKey:
     - `process`: support without Docker. Anything but DOCKER and WINDOWS needs code in the process executor.
     - `host_access`: set if the key needs `host` on the allowlist. The phrase follows the service's name in the refusal, and may
       use {value}.
+    - `opt_in`: a release accepted the key and ignored it. So that such files deploy as before, it applies only while the
+      service's `x-stackd.confirm` names it. Its kind must accept every value that the release did.
     - `record`, `stored_as`: the part of the task's spec that stores it, and the field's name if it differs. `Resources` means
       the limits.
     """
@@ -81,6 +83,7 @@ class PlainKey:
     process: ProcessSupport
     _: KW_ONLY
     host_access: str = ""
+    opt_in: bool = False
     record: type[ContainerSpec | Resources] = ContainerSpec
     stored_as: str = ""
 

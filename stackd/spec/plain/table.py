@@ -215,11 +215,19 @@ PLAIN_KEYS = (
     ),
 )
 
+OPT_IN_KEYS = tuple(key.name for key in PLAIN_KEYS if key.opt_in)
+
+
+def unconfirmed_keys(service: ServiceDocument) -> list[str]:
+    """Return the opt-in keys that a service sets without confirming them, which have no effect."""
+    return [name for name in OPT_IN_KEYS if getattr(service, name) and name not in service.extension.confirm]
+
 
 def stored_fields(service: ServiceDocument, record: type[ContainerSpec | Resources]) -> dict[str, Any]:
     """Return the fields of `record` that a service sets with plain keys."""
+    ignored = unconfirmed_keys(service)
     return {
         key.field: key.kind.store(value)
         for key in PLAIN_KEYS
-        if key.record is record and key.kind.is_set(value := getattr(service, key.name))
+        if key.record is record and key.kind.is_set(value := getattr(service, key.name)) and key.name not in ignored
     }
