@@ -307,6 +307,7 @@ class ContainerSpec(Record):
     storage_opt: Annotated[Pairs, since(6)] = ()
     domainname: Annotated[str, since(6)] = ""
     attached: Annotated[bool, since(6)] = False
+    cgroup_parent: Annotated[str, since(7)] = ""
 
 
 class Placement(Record):

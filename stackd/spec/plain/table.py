@@ -163,6 +163,15 @@ PLAIN_KEYS = (
         stored_as="shm_size_bytes",
     ),
     PlainKey(
+        "cgroup_parent",
+        kinds.TEXT,
+        "The cgroup or systemd slice to run in, such as batch.slice. Its limits apply to all its tasks together.",
+        DockerField(_HOST, "CgroupParent", varies=True),
+        _DOCKER_ONLY,
+        host_access="joins the host's cgroup {value}",  # it leaves the limits that the host sets for all containers
+        opt_in=True,
+    ),
+    PlainKey(
         "cpu_shares",
         kinds.integer(0, MAX_CPU_SHARES),
         "The relative CPU weight; 1024 is normal.",

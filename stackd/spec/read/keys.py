@@ -195,14 +195,13 @@ _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config resta
 _SERVICE_WITHOUT_EFFECT = {
     "attach": "use `stackd service logs` to see the output of all tasks",
     "build": "only `stackd apply --build` builds images",
-    "cgroup_parent": "the container runtime manages the cgroups of tasks",
     "develop": "only `docker compose watch` uses this key",
     "external_links": "services on the same network reach each other by name",
     "mem_swappiness": "the node's swappiness setting applies, as with Docker on cgroup v2",
 }
 
 SERVICE = _keys(
-    "blkio_config build cap_add cap_drop cgroup cgroup_parent cgroupns_mode command configs container_name cpu_period"
+    "blkio_config build cap_add cap_drop cgroup cgroupns_mode command configs container_name cpu_period"
     " cpu_quota cpus credential_spec depends_on deploy devices domainname entrypoint env_file environment expose extends"
     " external_links extra_hosts gpus healthcheck image ipc label_file labels links logging mac_address mem_limit"
     " mem_reservation memswap_limit network_mode networks pid pids_limit platform ports profiles pull_policy restart scale"

@@ -84,7 +84,6 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         cap_add=fields.read("cap_add", _capabilities, ()),
         cap_drop=fields.read("cap_drop", _capabilities, ()),
         cgroup=fields.read("cgroup", lambda field: field.choice(("host", "private")), ""),
-        cgroup_parent=fields.read("cgroup_parent", Value.text, ""),
         cgroupns_mode=fields.read("cgroupns_mode", Value.text, ""),
         command=fields.read("command", _command, ()),
         configs=fields.read("configs", read_references, ()),

@@ -984,6 +984,14 @@ def _compose() -> tuple[Key, ...]:
             group="cpuset",
         ),
         Key(
+            "ContainerSpec.cgroup_parent",
+            "cgroup_parent",
+            Inspect("HostConfig.CgroupParent", "batch.slice"),
+            needs_docker,
+            container={"cgroup_parent": "batch.slice"},
+            group="cgroup_parent",
+        ),
+        Key(
             "ContainerSpec.host_namespaces",
             "pid, ipc, uts, cgroup: host",
             Inspect("HostConfig.IpcMode", "host"),

@@ -9,7 +9,7 @@ import pytest
 from stackd.agent.executor.docker.adoption.compare import differences
 from stackd.agent.executor.docker.engine.container_config import create_body
 from stackd.base.records import decoder, encode
-from stackd.spec.plain.table import PLAIN_KEYS
+from stackd.spec.plain.table import OPT_IN_KEYS, PLAIN_KEYS
 from stackd.spec.stack import TaskSpec
 from stackd.takeover.compose import import_project
 from stackd.takeover.container_types import PROJECT, SERVICE, Engine
@@ -19,6 +19,7 @@ from tests.support.builders.spec import as_yaml, load
 
 SAMPLES = {
     "annotations": ({"team": "shop"}, "HostConfig.Annotations", {"team": "shop"}),
+    "cgroup_parent": ("batch.slice", "HostConfig.CgroupParent", "batch.slice"),
     "cpu_rt_period": ("1ms", "HostConfig.CpuRealtimePeriod", 1000),
     "cpu_rt_runtime": (400, "HostConfig.CpuRealtimeRuntime", 400),
     "cpu_shares": ("512", "HostConfig.CpuShares", 512),
@@ -53,7 +54,9 @@ each_key = pytest.mark.parametrize("name", [key.name for key in PLAIN_KEYS])
 
 
 def task_of(settings):
-    (service,) = load(as_yaml({"services": {"web": {"image": "nginx", **settings}}})).spec.services
+    (service,) = load(
+        as_yaml({"services": {"web": {"image": "nginx", "x-stackd": {"confirm": OPT_IN_KEYS}, **settings}}})
+    ).spec.services
     return service.task
 
 
@@ -111,7 +114,7 @@ def test_takeover_keeps_only_a_container_that_has_the_plain_key(name):
 
 @each_key
 def test_takeover_reports_a_plain_key_that_only_the_container_has_unless_docker_chooses_it(name):
-    expected = () if name in ("hostname", "isolation", "runtime") else (name,)
+    expected = () if name in ("cgroup_parent", "hostname", "isolation", "runtime") else (name,)
     assert differences(request_for(task_of({})), a_container(name), IMAGE) == expected
 
 

@@ -18,6 +18,7 @@ LIMITED = BlockIo(device_write_iops=(DeviceRate(path="/dev/sda", rate=30),))
     ("key", "value", "field", "sent"),
     [
         ("blkio_config", LIMITED, "BlkioDeviceWriteIOps", [{"Path": "/dev/sda", "Rate": 30}]),
+        ("cgroup_parent", "batch.slice", "CgroupParent", "batch.slice"),
         ("cpu_rt_period", 9, "CpuRealtimePeriod", 9),
         ("cpu_rt_runtime", 8, "CpuRealtimeRuntime", 8),
         ("oom_kill_disable", True, "OomKillDisable", True),
