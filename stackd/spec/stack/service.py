@@ -1,0 +1,228 @@
+"""A service, and those of its settings that change without replacing tasks."""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated
+
+from stackd.base.levels import members_since, since
+from stackd.base.records import Pairs, Record
+from stackd.base.time import MINUTE, SECOND, Duration
+from stackd.spec.canary import CanarySettings
+from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.run import RunSettings
+from stackd.spec.stack.routes import ROUTES_LEVEL, Route
+from stackd.spec.stack.task import (
+    Lifecycle,
+    TaskSpec,
+)
+
+REPLICAS_MAX = 100_000
+"""Maximum number of replicas of a service. It keeps a typo from exhausting memory. Swarm has no such limit."""
+
+
+class UpdateOrder(enum.StrEnum):
+    STOP_FIRST = "stop-first"
+    START_FIRST = "start-first"
+
+
+class FailureAction(enum.StrEnum):
+    PAUSE = "pause"
+    CONTINUE = "continue"
+    ROLLBACK = "rollback"
+
+
+class UpdateConfig(Record):
+    """The settings of a rolling update or rollback.
+
+    `parallelism` 0 updates all slots at once. `failure_action` is triggered if the ratio of failed to updated slots exceeds
+    `max_failure_ratio`, or if no slot finishes within `progress_deadline_ns` (0 means no deadline).
+    """
+
+    parallelism: int = 1
+    delay_ns: Duration = Duration(0)
+    failure_action: FailureAction = FailureAction.PAUSE
+    monitor_ns: Duration = Duration(5 * SECOND)
+    max_failure_ratio: float = 0.0
+    order: UpdateOrder = UpdateOrder.STOP_FIRST
+    progress_deadline_ns: Duration = Duration(10 * MINUTE)
+
+
+class ServiceMode(enum.StrEnum):
+    REPLICATED = "replicated"
+    GLOBAL = "global"
+    REPLICATED_JOB = "replicated-job"
+    GLOBAL_JOB = "global-job"
+
+
+class EndpointMode(enum.StrEnum):
+    VIP = "vip"
+    DNSRR = "dnsrr"
+
+
+class DependencyCondition(enum.StrEnum):
+    """The conditions of Compose's `depends_on`."""
+
+    STARTED = "service_started"
+    HEALTHY = "service_healthy"
+    COMPLETED = "service_completed_successfully"
+
+
+class Dependency(Record):
+    """A `depends_on` entry: tasks are not created until `service` (a short name) meets the condition.
+
+    A dependency that is not `required` is ignored if the stack does not contain it.
+    """
+
+    service: str
+    condition: DependencyCondition = DependencyCondition.STARTED
+    required: bool = True
+
+
+class WhenLost(enum.StrEnum):
+    """The policy for a task whose volume is on a node that is down: wait, start elsewhere empty, or restore the last backup."""
+
+    WAIT = "wait"
+    EMPTY = "empty"
+    RESTORE = "restore"
+
+
+members_since(5, WhenLost.RESTORE)
+
+
+class Keep(Record):
+    """The retention policy for backups: the `last` N, plus the latest of each of N days, weeks and months. All zeros keeps
+    everything.
+    """
+
+    last: int = 0
+    daily: int = 0
+    weekly: int = 0
+    monthly: int = 0
+
+
+class BackupSettings(Record):
+    """The backup settings for a service's volumes.
+
+    `schedule` is a cron expression. `to` names the storage to back up to ("" if the cluster has only one). `before` is a
+    command to run in a task before each backup. Without that command, tasks are paused briefly, or stopped if `stops` is set.
+    With `before_update`, a deployment that changes a user of the volumes waits for a backup. None is like False, but
+    leaves the base file's value in an override file.
+    """
+
+    schedule: str
+    time_zone: str = "UTC"
+    to: str = ""
+    keep: Keep = Keep()
+    before: str = ""
+    stops: bool = False
+    before_update: Annotated[bool | None, since(7)] = None
+
+
+DRAIN_ORDER_LEVEL = 7
+"""Cluster feature level from which a service can opt out of start-first drains, so that drains can follow its update order."""
+
+
+class ServiceSettings(Record):
+    """The service settings that change in place, without replacing tasks.
+
+    - `replicas`: 0 and unused in the global modes. For a replicated job, the number of completions.
+    - `max_concurrent`: 0 runs all completions of a job at once.
+    - `drain_start_first`: start a task's replacement before stopping it on a drained node.
+    - `drain_stop_first`: don't, although the service updates start-first.
+    - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
+    - `run`: set for a job that runs on a schedule or by hand.
+    - `job_timeout_ns`: the time after which an attempt of any other job is stopped; 0 is no limit.
+    - `routes`: the host names that ingress nodes route to the service.
+    - `pin_image`: keep the digest of the image tag when anything but the image changes.
+    - `exposed_ports`: the TCP ports that the service's `expose` key lists.
+    """
+
+    mode: ServiceMode = ServiceMode.REPLICATED
+    replicas: int = 1
+    update: UpdateConfig = UpdateConfig()
+    rollback: UpdateConfig = UpdateConfig()
+    labels: Pairs = ()
+    endpoint_mode: EndpointMode = EndpointMode.VIP
+    depends_on: tuple[Dependency, ...] = ()
+    max_concurrent: int = 0
+    drain_start_first: bool = False
+    when_lost: Annotated[WhenLost, since(2)] = WhenLost.WAIT
+    each_deploy: Annotated[bool, since(4)] = False
+    backup: Annotated[BackupSettings | None, since(5)] = None
+    routes: Annotated[tuple[Route, ...], since(ROUTES_LEVEL)] = ()
+    exposed_ports: Annotated[tuple[int, ...], since(6)] = ()
+    pin_image: Annotated[bool, since(6)] = False
+    canary: Annotated[CanarySettings | None, since(6)] = None
+    run: Annotated[RunSettings | None, since(6)] = None
+    job_timeout_ns: Annotated[Duration, since(7)] = Duration(0)
+    drain_stop_first: Annotated[bool, since(DRAIN_ORDER_LEVEL)] = False
+    stays_together: Annotated[bool, since(7)] = False
+    """Set in a Compose stack without `deploy` settings, which was written for one host."""
+    restores_missing: Annotated[bool, since(7)] = False
+    """A volume that has no data in the cluster is restored from its backup before any task uses it."""
+    project_node: Annotated[str, since(7)] = ""
+    """The ID of the node on which `stackd apply` ran, if the service mounts folders of that host."""
+    rehearse: Annotated[RehearsalSettings | None, since(7)] = None
+
+
+class KeyEffect(enum.StrEnum):
+    """The kind of effect that a Compose key has on a service: it only adds names or information, changes the service's
+    connectivity, gives access to the host, or is unsupported. SEED means that the git files from which a volume was initially
+    populated have changed.
+    """
+
+    NAMES = "names"
+    REACH = "reach"
+    HOST = "host"
+    UNSUPPORTED = "unsupported"
+    SEED = "seed"
+
+
+class ComposeKey(Record):
+    """One use of a Compose key that earlier releases ignored (`spec.compose_keys`).
+
+    - `network`: the cluster-wide name of the network that the key applies to, or "" for all.
+    - `path`: where the key is written, if not directly under its service.
+    - `reason`: why an unsupported key can't be honored, and what to do instead.
+    - `confirmed`: the service's `x-stackd.confirm` names the key.
+    """
+
+    name: str
+    value: str
+    effect: KeyEffect
+    network: str = ""
+    path: str = ""
+    reason: str = ""
+    confirmed: bool = False
+
+
+class LifecycleRules(Record):
+    """The facts of a service's file that matter only in Compose's life cycle.
+
+    - `has_restart_policy`: the file chooses one.
+    - `created`: the targets of the bind mounts in short syntax, whose sources Compose creates.
+    - `relabels`: the SELinux option of bind mounts, by target.
+    - `aliases`: further DNS names, each after its network.
+    """
+
+    kind: Lifecycle
+    has_restart_policy: bool = False
+    created: tuple[str, ...] = ()
+    relabels: Pairs = ()
+    aliases: Pairs = ()
+    stays_together: bool = False
+
+
+class ServiceSpec(Record):
+    """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`).
+
+    `task` and `settings` don't include the effects of `compose_keys`, which the cluster applies when it deploys the service.
+    """
+
+    name: str
+    task: TaskSpec
+    settings: ServiceSettings = ServiceSettings()
+    compose_keys: Annotated[tuple[ComposeKey, ...], since(6)] = ()
+    implied_lifecycle: Annotated[LifecycleRules | None, since(7)] = None
+    """With `env_file: compose` and no dialect, the rules that the cluster applies unless the service was deployed without."""

@@ -1,0 +1,165 @@
+"""The settings of a service whose change replaces its tasks: the container, and its resources, ports and placement."""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated
+
+from stackd.base.levels import since
+from stackd.base.records import Pairs, Record
+from stackd.base.time import SECOND, Duration
+from stackd.spec.stack.container import (
+    ContainerSpec,
+)
+
+
+class PublishMode(enum.StrEnum):
+    INGRESS = "ingress"
+    HOST = "host"
+
+
+EVERY_IPV4 = "0.0.0.0"
+
+
+class Port(Record):
+    """One published port.
+
+    With `published` 0, the container runtime picks a port for each task. With `host_ip` "", it also picks the addresses: all of
+    the host's, or its configured default. EVERY_IPV4 overrides that default.
+    """
+
+    target: int
+    published: int = 0
+    protocol: str = "tcp"
+    mode: PublishMode = PublishMode.INGRESS
+    host_ip: str = ""
+
+
+class GenericResource(Record):
+    """A user-defined node resource such as `gpu` (semantics 13). A task requests an `amount`; a node offers either an `amount`
+    or individually named units (`names`).
+    """
+
+    kind: str
+    amount: int = 0
+    names: tuple[str, ...] = ()
+
+
+MAX_CPU_SHARES = 262_144
+"""The largest CPU weight that the kernel accepts."""
+
+
+class Resources(Record):
+    """Resource limits or reservations: CPU in billionths of a core, memory in bytes. 0 means unset.
+
+    Only limits have `cpu_shares` (a relative weight, normally 1024), `cpuset` (the CPUs to run on, such as `0-3`) and
+    `memory_swap_bytes` (memory and swap together; -1 is unlimited).
+    """
+
+    nano_cpus: int = 0
+    memory_bytes: int = 0
+    pids: int = 0
+    generic: tuple[GenericResource, ...] = ()
+    cpu_shares: Annotated[int, since(6)] = 0
+    cpuset: Annotated[str, since(6)] = ""
+    memory_swap_bytes: Annotated[int, since(6)] = 0
+
+
+class RestartCondition(enum.StrEnum):
+    NONE = "none"
+    ON_FAILURE = "on-failure"
+    ANY = "any"
+
+
+class RestartPolicy(Record):
+    """A restart policy. `max_attempts` 0 is unlimited, and `window_ns` 0 counts attempts over the spec's whole lifetime."""
+
+    condition: RestartCondition = RestartCondition.ANY
+    delay_ns: Duration = Duration(5 * SECOND)
+    max_attempts: int = 0
+    window_ns: Duration = Duration(0)
+    fails_over: Annotated[bool, since(7)] = False
+    """Replace a task of a lost or drained node, whatever the condition."""
+
+
+class LogDriver(Record):
+    """The logging driver of a task. An empty `name` selects Docker Engine's default."""
+
+    name: str = ""
+    options: Pairs = ()
+
+
+class NetworkAttachment(Record):
+    """An attachment of tasks to a network, which is given by its cluster-wide name.
+
+    `aliases` are extra DNS names, including the service's short name. `addresses` are fixed IPs, at most one per IP version.
+    """
+
+    network: str
+    aliases: tuple[str, ...] = ()
+    driver_options: Pairs = ()
+    addresses: tuple[str, ...] = ()
+    mac_address: Annotated[str, since(6)] = ""
+
+
+class Placement(Record):
+    """The placement rules of a task.
+
+    `constraints` are validated strings such as `node.labels.disk == ssd`. `spread` lists the labels to spread over, outermost
+    first (`node.labels.zone`). `max_per_node` 0 is unlimited.
+    """
+
+    constraints: tuple[str, ...] = ()
+    spread: tuple[str, ...] = ()
+    max_per_node: int = 0
+
+
+CONTAINER = "container"
+"""The value of `x-stackd.executor` that runs a service from its image on any node, with or without Docker Engine."""
+
+DOCKER, PROCESS = "docker", "process"
+
+AUTO = "auto"
+"""The value of `x-stackd.executor` that lets a node without Docker Engine run the command directly on the host, without an
+image.
+"""
+
+EXECUTORS = (DOCKER, PROCESS, CONTAINER, AUTO)
+
+
+DEFAULT_DRAIN_TIME = Duration(SECOND)
+
+
+class Lifecycle(enum.StrEnum):
+    """The rules that a task follows (`spec.lifecycle`). RECOVERING is COMPOSE, but failed and unhealthy tasks are replaced."""
+
+    SWARM = ""
+    RECOVERING = "recovering"
+    COMPOSE = "compose"
+
+
+class TaskSpec(Record):
+    """All settings of a service whose change replaces its tasks.
+
+    `force` is a counter of forced updates. `executor` selects how the task is run, with or without Docker Engine ("" is the
+    default). With `fence`, the node stops the task when it has been cut off from the managers for too long. `drain_time_ns`
+    is the maximum time for connection draining before the task is stopped.
+    """
+
+    container: ContainerSpec
+    limits: Resources = Resources()
+    reservations: Resources = Resources()
+    restart: RestartPolicy = RestartPolicy()
+    placement: Placement = Placement()
+    ports: tuple[Port, ...] = ()
+    force: int = 0
+    networks: tuple[NetworkAttachment, ...] = ()
+    log: LogDriver | None = None
+    executor: str = ""
+    fence: bool = False
+    drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
+    docker_socket: Annotated[str, since(6)] = ""
+    """The target of a mount of `/var/run/docker.sock` (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
+    network_of: Annotated[str, since(6)] = ""
+    """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
+    lifecycle: Annotated[Lifecycle, since(7)] = Lifecycle.SWARM
