@@ -41,12 +41,12 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
     """
     spec = context.spec
     container = spec.container
-    for message in _unsupported(container, node, runs_image(spec)):
-        raise TaskFault("agent.process.unsupported", message)
     for subject, hint in keys_that_need(spec, Need.DOCKER):
         raise TaskFault("agent.process.unsupported", f"{subject} requires the Docker executor", hint=hint)
     for subject, hint in keys_that_need(spec, Need.WINDOWS):
         raise TaskFault("agent.process.unsupported", f"{subject} is only supported on Windows", hint=hint)
+    for message in _unsupported(container, node, runs_image(spec)):
+        raise TaskFault("agent.process.unsupported", message)
     for mount in container.mounts:
         _check_mount(mount)
     _check_log(spec.log)
