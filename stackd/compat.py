@@ -56,6 +56,7 @@ MOVED_MODULES = {
     "stackd.spec.pasted": "stackd.spec.paste_artifacts",
     "stackd.spec.placed": "stackd.spec.path_problems",
     "stackd.spec.places": "stackd.spec.key_positions",
+    "stackd.spec.read.value": "stackd.spec.value",
     "stackd.spec.resolve.deploy": "stackd.spec.deploy",
     "stackd.spec.resolve.links": "stackd.spec.resolve.references",
     "stackd.spec.sourcemap": "stackd.spec.source_map",

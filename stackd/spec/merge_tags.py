@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from stackd.spec.document import Extension, ServiceDocument
 from stackd.spec.merge import field_default
 from stackd.spec.nodes import Mapping, Node, Scalar
-from stackd.spec.read.value import EXTENSION
 from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.stack import BackupSettings
+from stackd.spec.value import EXTENSION
 
 T = TypeVar("T")
 

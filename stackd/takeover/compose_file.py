@@ -12,8 +12,8 @@ from stackd.spec.document import Extension, Located, MountDocument
 from stackd.spec.host_paths import host_path
 from stackd.spec.load import LoadedDocument
 from stackd.spec.load_context import COMPOSE_FORMAT
-from stackd.spec.read.value import EXTENSION
 from stackd.spec.stack import MountType
+from stackd.spec.value import EXTENSION
 from stackd.takeover.result import Note
 
 _PLAIN = re.compile(r"[\w./@+-]+")

@@ -15,7 +15,7 @@ from stackd.spec.encrypted import is_encrypted, split_key
 from stackd.spec.files import Files, path_inside
 from stackd.spec.load import parse
 from stackd.spec.problems import Problems
-from stackd.spec.read.value import Keys, Value
+from stackd.spec.value import Keys, Value
 
 _NAME = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9_.:@\[\]-]{0,252}")
 _DAYS = re.compile(r"([0-9]{1,5})d")

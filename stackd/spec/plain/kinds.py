@@ -9,7 +9,7 @@ from typing import Any
 from stackd.base.formatting import format_exact_size
 from stackd.base.records import pairs
 from stackd.spec import shorthand
-from stackd.spec.read.value import Value
+from stackd.spec.value import Value
 
 MAX_MICROSECONDS = 2**31 - 1
 

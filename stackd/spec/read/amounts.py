@@ -7,7 +7,7 @@ from collections.abc import Callable
 from stackd.base.time import Duration
 from stackd.spec import shorthand
 from stackd.spec.nodes import Scalar
-from stackd.spec.read.value import Value
+from stackd.spec.value import Value
 
 
 def duration(value: Value) -> Duration:

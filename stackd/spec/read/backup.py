@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
-from stackd.spec.read.value import Value
 from stackd.spec.stack import BackupSettings, Keep
+from stackd.spec.value import Value
 
 _HOLDS = ("pause", "stop")
 KEPT_MAX = 10_000

@@ -7,7 +7,7 @@ from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MI
 from stackd.spec.document import CanaryDocument
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.read.value import Value
+from stackd.spec.value import Value
 
 
 def read_canary(value: Value) -> CanaryDocument:

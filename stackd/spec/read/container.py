@@ -9,7 +9,7 @@ from stackd.spec.document import CredentialDocument, HealthcheckDocument, Loggin
 from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.read.value import Value
+from stackd.spec.value import Value
 
 CDI_DEVICE = re.compile(r"[a-zA-Z][\w.-]{0,252}/[a-zA-Z][\w.-]{0,62}=[a-zA-Z0-9][\w.:-]{0,252}", re.ASCII)
 """Matches the name of a device in the Container Device Interface, such as `nvidia.com/gpu=all`."""

@@ -17,8 +17,8 @@ from stackd.spec.document import (
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.resources import read_cpus, read_device_requests, read_memory
-from stackd.spec.read.value import Value
 from stackd.spec.stack import REPLICAS_MAX, EndpointMode, FailureAction, RestartCondition, ServiceMode, UpdateOrder
+from stackd.spec.value import Value
 
 
 def read_deploy(value: Value) -> DeployDocument:

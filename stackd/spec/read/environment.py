@@ -6,7 +6,7 @@ import re
 
 from stackd.spec.environment import literal_value_warning
 from stackd.spec.nodes import Scalar, shortened
-from stackd.spec.read.value import Value
+from stackd.spec.value import Value
 
 _SECRET_NAME = re.compile(
     r"(?:^|_)(?:password|passwd|passphrase|pw|secret|token|apikey|api_key|private_key|secret_key|access_key)$", re.IGNORECASE

@@ -19,8 +19,8 @@ from stackd.spec.read.canary import read_canary
 from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
-from stackd.spec.read.value import Fields, Value
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
+from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
 

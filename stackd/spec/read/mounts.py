@@ -9,9 +9,9 @@ from stackd.spec.document import BindDocument, Located, MountDocument, Reference
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text
-from stackd.spec.read.value import Fields, Value
 from stackd.spec.scalars import resolve
 from stackd.spec.stack import MountType
+from stackd.spec.value import Fields, Value
 
 _LARGEST_MODE = 0o7777
 _LOOKS_OCTAL = re.compile(r"[1-7][0-7]{2,3}")

@@ -10,8 +10,8 @@ from stackd.spec import shorthand
 from stackd.spec.document import FileObjectDocument, IpamDocument, NetworkDocument, PoolDocument, VolumeDocument
 from stackd.spec.read import keys
 from stackd.spec.read.extension import check_object_extension
-from stackd.spec.read.value import EXTENSION, Fields, Keys, Value
 from stackd.spec.shorthand import address
+from stackd.spec.value import EXTENSION, Fields, Keys, Value
 
 Check = Callable[[str], str]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.read.value import Value
 from stackd.spec.run import BY_HAND, ON_DEPLOYMENT, RunDocument
+from stackd.spec.value import Value
 
 _WORDS = (*ON_DEPLOYMENT, BY_HAND)
 

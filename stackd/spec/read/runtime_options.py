@@ -8,7 +8,7 @@ from stackd.spec import shorthand
 from stackd.spec.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text
-from stackd.spec.read.value import Keys, Value
+from stackd.spec.value import Keys, Value
 
 
 def read_block_io(value: Value) -> BlockIo:

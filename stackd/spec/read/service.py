@@ -38,8 +38,8 @@ from stackd.spec.read.mounts import read_mounts, read_references
 from stackd.spec.read.ports import read_ports
 from stackd.spec.read.resources import read_cpus, read_gpus, read_memory, read_swap_limit
 from stackd.spec.read.runtime_options import read_block_io
-from stackd.spec.read.value import EXTENSION, Fields, Value
 from stackd.spec.stack import REPLICAS_MAX, DependencyCondition
+from stackd.spec.value import EXTENSION, Fields, Value
 
 _PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build", "daily", "weekly")
 _PULL_INTERVAL = re.compile(r"every_([0-9]{1,9}[wdhms]){1,5}")

@@ -16,7 +16,7 @@ from stackd.spec.read.extension import read_stack_extension
 from stackd.spec.read.objects import check_name, read_configs, read_networks, read_secrets, read_volumes
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import WrittenService, read_service
-from stackd.spec.read.value import EXTENSION, Fields, Value
+from stackd.spec.value import EXTENSION, Fields, Value
 
 DEFAULT_VERSION = "3.13"
 _VERSION = re.compile(r"2(\.[0-4])?|3(\.([0-9]|1[0-3]))?")
