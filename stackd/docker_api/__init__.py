@@ -10,6 +10,8 @@
     spelling          the stored differences between a client's JSON and stackd's own
     errors            errors in Docker's format
 
+`spec.docker.swarm` declares the JSON of a service spec.
+
 The other modules render one kind of object each. This package knows nothing about HTTP transport or authorization. JSON taken
 from Docker's documentation follows API 1.41.
 """

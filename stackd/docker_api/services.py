@@ -16,7 +16,7 @@ from stackd.docker_api.nodes import node_named
 from stackd.docker_api.objects import network_object
 from stackd.docker_api.request import ERROR_LABEL, DockerApiRequest, find_one
 from stackd.docker_api.spec_format import with_defaults
-from stackd.docker_api.spec_to_json import endpoint_spec, port_body, resources_body, service_spec, task_spec
+from stackd.docker_api.spec_to_json import endpoint_spec, resources_body, service_spec, task_spec
 from stackd.docker_api.spelling import respell
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
@@ -26,6 +26,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PreviousSpec, RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
+from stackd.spec.docker import swarm
 from stackd.spec.docker.body import Body, omit_empty
 from stackd.spec.redact import redact_values
 from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode, TaskSpec
@@ -112,11 +113,10 @@ def _endpoint(view: View, service: Service, spec: TaskSpec, shown: Body | None, 
     virtual = [{"NetworkID": one.network, "Addr": one.v4 or one.v6} for one in addresses]
     if uses_ingress(spec.ports) and (ingress := ingress_network(view)) is not None:
         virtual.insert(0, {"NetworkID": ingress.id, "Addr": ingress_address(view, addresses, request.leader)})
-    names = {
-        (one["Protocol"], one["TargetPort"], one["PublishMode"]): one.get("Name") for one in (shown or {}).get("Ports", ())
-    }
-    named = [{**omit_empty(Name=names.get((port.protocol, port.target, port.mode))), **port_body(port)} for port in ports]
-    return {"Spec": shown or endpoint_spec(spec, service.settings), **omit_empty(Ports=named, VirtualIPs=virtual)}
+    declared = msgspec.convert(shown or {}, swarm.Endpoint).ports
+    names: dict[tuple[str, int, str], str] = {(one.protocol, one.target_port, one.publish_mode): one.name for one in declared}
+    named = [swarm.Port.of_record(one, name=names.get((one.protocol, one.target, one.mode), "")).to_json() for one in ports]
+    return {"Spec": shown or endpoint_spec(spec, service.settings).to_json(), **omit_empty(Ports=named, VirtualIPs=virtual)}
 
 
 def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
@@ -254,11 +254,11 @@ class TaskRenderer:
             "Spec": self._spec(task),
             "ServiceID": task.service_id,
             **omit_empty(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task, wanted)),
-            **resources_body(Resources(generic=task.generic)),
+            **(resources_body(Resources(generic=task.generic)) if task.generic else {}),
             "Status": {
                 "Timestamp": format_time(Instant(happened)),
                 **said_status,
-                "PortStatus": omit_empty(Ports=[port_body(port) for port in ports]),
+                "PortStatus": omit_empty(Ports=[swarm.Port.of_record(port).to_json() for port in ports]),
             },
             "DesiredState": task.desired.word,
             **({"JobIteration": _iteration(task.iteration)} if task.iteration else {}),

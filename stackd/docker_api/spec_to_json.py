@@ -6,215 +6,148 @@ omitted. `spec_merge` preserves them through an update.
 
 from __future__ import annotations
 
-from typing import Any, assert_never
+from typing import TypeVar
+
+from msgspec import UNSET
 
 from stackd.docker_api.fields import with_stack
-from stackd.docker_api.privileges import privileges_body
+from stackd.docker_api.privileges import privileges_of
 from stackd.engine.state.view import View
-from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.docker import swarm
+from stackd.spec.docker.api_object import absent
+from stackd.spec.docker.body import Body
 from stackd.spec.stack import (
     CONTAINER,
     SECRETS_FOLDER,
     ContainerSpec,
     FileRef,
-    GenericResource,
-    Healthcheck,
     Mount,
     MountType,
     NetworkAttachment,
-    Port,
     Resources,
     RestartPolicy,
-    ServiceMode,
     ServiceSettings,
     TaskSpec,
     UpdateConfig,
 )
 
-_DEFAULT_STOP_GRACE = ContainerSpec(image="").stop_grace_ns
+A = TypeVar("A", bound=swarm.Amounts)
+
+DEFAULT_STOP_GRACE = ContainerSpec(image="").stop_grace_ns
 
 
 def service_spec(view: View, name: str, stack: str, spec: TaskSpec, settings: ServiceSettings) -> Body:
     """Return stackd's own JSON for a service's `Spec`."""
-    updates = {"UpdateConfig": settings.update, "RollbackConfig": settings.rollback}
-    task = task_spec(view, spec)
-    return {
-        "Name": name,
-        "Labels": with_stack(settings.labels, stack),
-        "TaskTemplate": {**task, "Runtime": "container"},
-        **omit_empty(Networks=task.get("Networks")),  # for clients that use the top-level field, as was usual before API 1.44
-        "Mode": _mode(settings),
-        **{key: _update(update) for key, update in updates.items() if update != UpdateConfig()},
-        "EndpointSpec": endpoint_spec(spec, settings),
-    }
-
-
-def endpoint_spec(spec: TaskSpec, settings: ServiceSettings) -> Body:
-    return omit_empty(Mode=str(settings.endpoint_mode), Ports=[port_body(port) for port in spec.ports])
-
-
-def port_body(port: Port) -> Body:
-    return omit_empty(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
+    task = _task(view, spec, runtime="container")
+    return swarm.ServiceSpec(
+        name=name,
+        labels=with_stack(settings.labels, stack),
+        task_template=task,
+        mode=swarm.Mode.of(settings.mode, settings.replicas, settings.max_concurrent),
+        update_config=_update(settings.update),
+        rollback_config=_update(settings.rollback),
+        networks=task.networks or (),
+        endpoint_spec=endpoint_spec(spec, settings),
+    ).to_json()
 
 
 def task_spec(view: View, spec: TaskSpec) -> Body:
-    placement = spec.placement
-    usual = spec.restart == RestartPolicy()
-    return {
-        "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER),
-        "Resources": {"Limits": resources_body(spec.limits), "Reservations": resources_body(spec.reservations)},
-        **({} if usual else {"RestartPolicy": _restart(spec.restart)}),
-        "Placement": omit_empty(
-            Constraints=list(placement.constraints),
-            Preferences=[{"Spread": {"SpreadDescriptor": label}} for label in placement.spread],
-            MaxReplicas=placement.max_per_node,
-            Platforms=_platforms(spec.container.platform),
-        ),
-        **omit_empty(
-            Networks=[_network(view, one) for one in spec.networks],
-            LogDriver=omit_empty(Name=spec.log.name, Options=dict(spec.log.options) or None) if spec.log is not None else None,
-        ),
-        "ForceUpdate": spec.force,
-    }
-
-
-def _platforms(text: str) -> list[Body]:
-    """Convert a platform such as `linux/arm64` to Docker's `Platforms` list."""
-    system, _, rest = text.partition("/")
-    return [omit_empty(Architecture=rest.partition("/")[0], OS=system)] if text else []
+    return _task(view, spec, runtime="").to_json()
 
 
 def resources_body(resources: Resources) -> Body:
-    return omit_empty(
-        NanoCPUs=resources.nano_cpus,
-        MemoryBytes=resources.memory_bytes,
-        Pids=resources.pids,
-        GenericResources=[one for resource in resources.generic for one in _generic(resource)],
+    return _amounts(swarm.Amounts, resources).to_json()
+
+
+def endpoint_spec(spec: TaskSpec, settings: ServiceSettings) -> swarm.Endpoint:
+    return swarm.Endpoint(settings.endpoint_mode, tuple(map(swarm.Port.of_record, spec.ports)))
+
+
+def restart_policy(policy: RestartPolicy) -> swarm.Restart:
+    return swarm.Restart.of_record(policy, window=policy.window_ns or UNSET)
+
+
+def _update(update: UpdateConfig) -> swarm.Update | None:
+    return None if update == UpdateConfig() else swarm.Update.of_record(update)
+
+
+def _task(view: View, spec: TaskSpec, runtime: str) -> swarm.Task:
+    return swarm.Task.of_record(
+        spec,
+        container_spec=_container(view, spec.container, by_docker=spec.executor == CONTAINER),
+        resources=swarm.Resources(_amounts(swarm.Amounts, spec.limits), _amounts(swarm.Reservations, spec.reservations)),
+        restart_policy=absent(swarm.Restart) if spec.restart == RestartPolicy() else restart_policy(spec.restart),
+        placement=swarm.Placement.of_record(
+            spec.placement,
+            preferences=tuple(swarm.Preference(swarm.Spread(label)) for label in spec.placement.spread),
+            platforms=_platforms(spec.container.platform),
+        ),
+        networks=tuple(_network(view, one) for one in spec.networks) or UNSET,
+        log_driver=spec.log and swarm.Driver.of_record(spec.log),
+        runtime=runtime,
     )
 
 
-def _generic(resource: GenericResource) -> list[Body]:
-    named = [{"NamedResourceSpec": {"Kind": resource.kind, "Value": name}} for name in resource.names]
-    counted = {"DiscreteResourceSpec": {"Kind": resource.kind, "Value": resource.amount}}
-    return [counted, *named] if resource.amount or not named else named
+def _platforms(text: str) -> tuple[swarm.Platform, ...]:
+    """Convert a platform such as `linux/arm64` to Docker's list of platforms."""
+    system, _, rest = text.partition("/")
+    return (swarm.Platform(architecture=rest.partition("/")[0], os=system),) if text else ()
 
 
-def _mode(settings: ServiceSettings) -> Body:
-    match settings.mode:
-        case ServiceMode.REPLICATED:
-            return {"Replicated": {"Replicas": settings.replicas}}
-        case ServiceMode.GLOBAL:
-            return {"Global": {}}
-        case ServiceMode.REPLICATED_JOB:
-            at_once = settings.max_concurrent or settings.replicas
-            return {"ReplicatedJob": {"MaxConcurrent": at_once, "TotalCompletions": settings.replicas}}
-        case ServiceMode.GLOBAL_JOB:
-            return {"GlobalJob": {}}
-        case other:
-            assert_never(other)
+def _amounts(kind: type[A], resources: Resources) -> A:
+    if resources == Resources():
+        return kind()
+    generic = []
+    for one in resources.generic:
+        if one.amount or not one.names:
+            generic.append(swarm.Generic(discrete=swarm.Discrete(one.kind, one.amount)))
+        generic += [swarm.Generic(named=swarm.Named(one.kind, name)) for name in one.names]
+    return kind.of_record(resources, generic_resources=tuple(generic))
 
 
-def _update(update: UpdateConfig) -> Body:
-    return {
-        **omit_empty(Delay=update.delay_ns, FailureAction=str(update.failure_action), Monitor=update.monitor_ns),
-        "Parallelism": update.parallelism,
-        "MaxFailureRatio": update.max_failure_ratio,
-        "Order": str(update.order),
-    }
-
-
-def _restart(policy: RestartPolicy) -> Body:
-    return {
-        "Condition": str(policy.condition),
-        "Delay": policy.delay_ns,
-        "MaxAttempts": policy.max_attempts,
-        **omit_empty(Window=policy.window_ns),
-    }
-
-
-def _network(view: View, attachment: NetworkAttachment) -> Body:
+def _network(view: View, attachment: NetworkAttachment) -> swarm.Attachment:
     network = view.networks.get(attachment.network)
-    target = network.id if network is not None else attachment.network
-    return omit_empty(Target=target, Aliases=list(attachment.aliases), DriverOpts=dict(attachment.driver_options) or None)
+    return swarm.Attachment.of_record(attachment, target=network.id if network is not None else attachment.network)
 
 
-def _container(view: View, container: ContainerSpec, *, by_docker: bool) -> Body:
-    """Return the `ContainerSpec` JSON. `by_docker` means that a Docker client created the service; such clients always set
-    `Init`.
-    """
-    body = omit_empty(
-        Image=container.image,
-        Labels=dict(container.labels) or None,
-        Command=list(container.entrypoint or ()),
-        Args=list(container.command or ()),
-        Hostname=container.hostname,
-        Env=list(container.env),
-        Dir=container.working_dir,
-        User=container.user,
-        Groups=list(container.groups),
-        StopSignal=container.stop_signal,
-        TTY=container.tty,
-        OpenStdin=container.stdin_open,
-        ReadOnly=container.read_only,
-        Mounts=[_mount(mount) for mount in container.mounts],
-        Healthcheck=_healthcheck(container.healthcheck) if container.healthcheck is not None else None,
-        Hosts=list(container.hosts),
-        Secrets=[_file(view.secrets.get(ref.source), ref, "Secret") for ref in container.secrets],
-        Configs=[_file(view.configs.get(ref.source), ref, "Config") for ref in container.configs],
-        Sysctls=dict(container.sysctls) or None,
-        CapabilityAdd=list(container.cap_add),
-        CapabilityDrop=list(container.cap_drop),
-        Ulimits=[{"Name": limit.name, "Hard": limit.hard, "Soft": limit.soft} for limit in container.ulimits],
-        OomScoreAdj=container.oom_score_adj,
-    )
-    body["DNSConfig"] = omit_empty(
-        Nameservers=list(container.dns_servers), Search=list(container.dns_search), Options=list(container.dns_options)
-    )
-    body["Isolation"] = container.isolation or "default"
-    if by_docker or container.init is not None:
-        body["Init"] = bool(container.init)
-    if container.stop_grace_ns != _DEFAULT_STOP_GRACE:
-        body["StopGracePeriod"] = container.stop_grace_ns
-    return {**body, **omit_empty(Privileges=privileges_body(container))}
-
-
-def _healthcheck(check: Healthcheck) -> Body:
-    return omit_empty(
-        Test=list(check.test),
-        Interval=check.interval_ns,
-        Timeout=check.timeout_ns,
-        StartPeriod=check.start_period_ns,
-        StartInterval=check.start_interval_ns,
-        Retries=check.retries,
+def _container(view: View, container: ContainerSpec, *, by_docker: bool) -> swarm.Container:
+    """Convert a container. `by_docker` means that a Docker client created the service; such clients always set `Init`."""
+    return swarm.Container.of_record(
+        container,
+        command=container.entrypoint or (),
+        args=container.command or (),
+        privileges=privileges_of(container),
+        init=bool(container.init) if by_docker else container.init,
+        mounts=tuple(map(_mount, container.mounts)),
+        stop_grace_period=None if container.stop_grace_ns == DEFAULT_STOP_GRACE else container.stop_grace_ns,
+        healthcheck=container.healthcheck and swarm.Healthcheck.of_record(container.healthcheck),
+        dns=swarm.Dns.of_record(container),
+        secrets=tuple(_secret(view, ref) for ref in container.secrets),
+        configs=tuple(_config(view, ref) for ref in container.configs),
+        isolation=container.isolation or "default",
+        ulimits=tuple(map(swarm.Ulimit.of_record, container.ulimits)),
     )
 
 
-def _file(row: Any, ref: FileRef, kind: str) -> Body:
-    """Return the JSON of a config or secret reference. `row` is the referenced object, or None if it doesn't exist."""
-    usual = f"{SECRETS_FOLDER}/" if kind == "Secret" else "/" if ref.target == f"/{ref.source}" else ""
-    name = ref.target.removeprefix(usual)
-    return {
-        "File": {"Name": name, "UID": ref.uid, "GID": ref.gid, "Mode": ref.mode},
-        f"{kind}ID": row.id if row is not None else ref.source,
-        f"{kind}Name": ref.source,
-    }
+def _secret(view: View, ref: FileRef) -> swarm.SecretUse:
+    row, path = view.secrets.get(ref.source), ref.target.removeprefix(f"{SECRETS_FOLDER}/")
+    return swarm.SecretUse(file=swarm.TargetFile.of_record(ref, name=path), id=row.id if row else ref.source, name=ref.source)
 
 
-def _mount(mount: Mount) -> Body:
-    body = omit_empty(
-        Type=str(mount.type), Source=mount.source, Target=mount.target, ReadOnly=mount.read_only, Consistency=mount.consistency
-    )
+def _config(view: View, ref: FileRef) -> swarm.ConfigUse:
+    row, path = view.configs.get(ref.source), ref.source if ref.target == f"/{ref.source}" else ref.target
+    return swarm.ConfigUse(file=swarm.TargetFile.of_record(ref, name=path), id=row.id if row else ref.source, name=ref.source)
+
+
+def _mount(mount: Mount) -> swarm.Mount:
     match mount.type:
         case MountType.BIND:
-            options = omit_empty(Propagation=mount.propagation, CreateMountpoint=mount.create_host_path)
-            return {**body, "BindOptions": options} if options else body
+            return swarm.Mount.of_record(mount, bind_options=swarm.BindOptions.of_record(mount).unless_empty())
         case MountType.VOLUME:
-            driver = omit_empty(Name=mount.driver, Options=dict(mount.driver_options) or None)
-            labels = dict(mount.labels) or None
-            options = omit_empty(NoCopy=mount.no_copy, Labels=labels, DriverConfig=driver or None, Subpath=mount.subpath)
-            return {**body, "VolumeOptions": options} if options else body
+            driver = swarm.Driver(mount.driver, dict(mount.driver_options)).unless_empty()
+            options = swarm.VolumeOptions.of_record(mount, driver_config=driver)
+            return swarm.Mount.of_record(mount, volume_options=options.unless_empty())
         case MountType.TMPFS:
-            options = omit_empty(SizeBytes=mount.size_bytes, Mode=mount.tmpfs_mode)
-            return {**body, "TmpfsOptions": options} if options else body
+            return swarm.Mount.of_record(mount, tmpfs_options=swarm.TmpfsOptions.of_record(mount).unless_empty())
         case _:
-            return body
+            return swarm.Mount.of_record(mount)

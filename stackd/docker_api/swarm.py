@@ -23,9 +23,10 @@ from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.net.constants import DEFAULT_VXLAN_PORT
+from stackd.spec.docker.api_object import ApiObject
 from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.docker.swarm import Driver
 from stackd.spec.stack import LogDriver
-from stackd.takeover import swarm_types
 
 NAME = "default"
 """The fixed name of every swarm."""
@@ -220,8 +221,8 @@ def _task_defaults(value: Any) -> Body:
     return {"LogDriver": omit_empty(Name=driver.name, Options=driver.options or None)} if driver.name else {}
 
 
-class _TaskDefaults(swarm_types.ApiObject, frozen=True):
-    log_driver: swarm_types.Driver = swarm_types.Driver()
+class _TaskDefaults(ApiObject, frozen=True):
+    log_driver: Driver = Driver()
 
 
 def _amount(name: str, value: Any) -> int:

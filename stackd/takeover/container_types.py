@@ -8,9 +8,10 @@ from collections.abc import Callable
 
 import msgspec
 
+from stackd.spec.docker.api_object import ApiObject
+from stackd.spec.docker.swarm import Healthcheck, Labels, Ulimit
 from stackd.spec.plain.key import Section
 from stackd.spec.plain.table import PLAIN_KEYS
-from stackd.takeover.swarm_types import ApiObject, Healthcheck, Labels, Ulimit
 
 PROJECT = "com.docker.compose.project"
 SERVICE = "com.docker.compose.service"

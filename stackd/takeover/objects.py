@@ -5,11 +5,14 @@ from __future__ import annotations
 import ipaddress
 import re
 
+from msgspec import UNSET
+
 from stackd.spec.docker.body import IMAGE_LABEL, NAMESPACE_LABEL
+from stackd.spec.docker.swarm import ConfigUse, Labels, Mount, SecretUse, TargetFile
 from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.takeover.names import KeyAllocator
 from stackd.takeover.result import Body, Note, non_empty
-from stackd.takeover.swarm_types import Cluster, ConfigUse, Labels, Mount, Network, Object, Pool, SecretUse, Swarm, TargetFile
+from stackd.takeover.swarm_types import Cluster, Network, Object, Pool, Swarm
 
 SECRETS = "secrets"
 """The git-ignored directory to which an import writes the values of Swarm secrets."""
@@ -94,12 +97,12 @@ class StackObjects:
 
     def config(self, use: ConfigUse) -> Body | str:
         """Add a Swarm config to the generated stack file and return the service's reference to it."""
-        found = self._configs.get(use.config_id)
-        key = self._keys["configs"].key(use.config_name)
+        found = self._configs.get(use.id)
+        key = self._keys["configs"].key(use.name)
         if found is not None and self._is_own(found.spec.labels):
             self._write_config(found)
         else:
-            self.sections["configs"][key] = _external(key, use.config_name)
+            self.sections["configs"][key] = _external(key, use.name)
         return _reference(key, use.file)
 
     def _write_config(self, config: Object) -> None:
@@ -117,9 +120,9 @@ class StackObjects:
         """Add a Swarm secret to the generated stack file and return the service's reference to it. The secret is marked
         `external`, because Docker's API does not return its value: only running tasks can read it.
         """
-        key = self._keys["secrets"].key(use.secret_name)
-        self.sections["secrets"][key] = _external(key, use.secret_name)
-        self.notes.append(self._secret_note(key, use.secret_name))
+        key = self._keys["secrets"].key(use.name)
+        self.sections["secrets"][key] = _external(key, use.name)
+        self.notes.append(self._secret_note(key, use.name))
         return _reference(key, use.file)
 
     def _secret_note(self, key: str, name: str) -> Note:
@@ -177,9 +180,9 @@ def _reference(key: str, file: TargetFile | None) -> Body | str:
     body = non_empty(
         source=key,
         target=file.name if file.name != key else None,
-        uid=file.uid if file.uid not in ("", "0") else None,
-        gid=file.gid if file.gid not in ("", "0") else None,
-        mode=file.mode if file.mode != _READABLE else None,
+        uid=file.uid if file.uid not in (UNSET, "", "0") else None,
+        gid=file.gid if file.gid not in (UNSET, "", "0") else None,
+        mode=file.mode if file.mode not in (UNSET, _READABLE) else None,
     )
     return key if body == {"source": key} else body
 

@@ -7,14 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stackd.base.time import SECOND
+from stackd.base.time import SECOND, Duration
+from stackd.spec.docker.api_object import ApiObject, Key, marked_fields
 from stackd.spec.docker.body import IMAGE_LABEL
-from stackd.spec.render import duration_text
-from stackd.spec.resolve.references import DEFAULT_NETWORK
-from stackd.spec.stack import ServiceMode
-from stackd.takeover.objects import StackObjects
-from stackd.takeover.result import Body, Note, non_empty
-from stackd.takeover.swarm_types import (
+from stackd.spec.docker.swarm import (
     Amounts,
     Attachment,
     Container,
@@ -26,41 +22,35 @@ from stackd.takeover.swarm_types import (
     ServiceSpec,
     Update,
 )
+from stackd.spec.render import duration_text
+from stackd.spec.resolve.references import DEFAULT_NETWORK
+from stackd.spec.stack import ServiceMode
+from stackd.takeover.objects import StackObjects
+from stackd.takeover.result import Body, Note, non_empty
+
+_FIRST_KEYS = (
+    *("image", "hostname", "user", "group_add", "entrypoint", "command", "working_dir", "environment", "labels", "tty"),
+    *("stdin_open", "read_only", "init", "stop_signal", "stop_grace_period", "cap_add", "cap_drop", "sysctls", "ulimits"),
+    "oom_score_adj",
+)
+"""The keys with which an imported service begins, in the order in which they are written."""
 
 
 def service_body(key: str, spec: ServiceSpec, container: Container, objects: StackObjects) -> Body:
     """Convert a Swarm service to its stack file definition. Its networks, volumes, configs, secrets and import notes are added
     to `objects`.
     """
-    task, dns = spec.task_template, container.dns
-    return non_empty(
+    task = spec.task_template
+    converted = dict(
         image=_image(spec, container, objects),
-        hostname=container.hostname,
-        user=container.user,
-        group_add=list(container.groups),
-        entrypoint=list(container.command),
-        command=list(container.args),
-        working_dir=container.dir,
         environment=environment_of(container.env),
         labels=objects.own_labels(container.labels),
-        tty=container.tty or None,
-        stdin_open=container.open_stdin or None,
-        read_only=container.read_only or None,
-        init=container.init,
-        stop_signal=container.stop_signal,
         stop_grace_period=_grace(container.stop_grace_period),
-        cap_add=list(container.capability_add),
-        cap_drop=list(container.capability_drop),
-        sysctls=container.sysctls,
         ulimits={limit.name: {"soft": limit.soft, "hard": limit.hard} for limit in container.ulimits},
-        oom_score_adj=container.oom_score_adj or None,
-        isolation=container.isolation if container.isolation != "default" else None,
         credential_spec=_credentials(spec.name, container, objects),
         extra_hosts=[f"{name}:{address}" for address, *names in map(str.split, container.hosts) for name in names],
-        dns=list(dns.nameservers),
-        dns_search=list(dns.search),
-        dns_opt=list(dns.options),
-        logging=None if task.log_driver is None else non_empty(driver=task.log_driver.name, options=task.log_driver.options),
+        **_keys(container.dns),
+        logging=None if task.log_driver is None else _keys(task.log_driver),
         healthcheck=None if container.healthcheck is None else healthcheck_body(container.healthcheck),
         volumes=[_mount(mount, objects) for mount in container.mounts],
         configs=[objects.config(use) for use in container.configs if use.file is not None],
@@ -69,6 +59,16 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Sta
         networks=_networks(key, spec, task.networks or spec.networks, objects),
         deploy=_deploy(spec, objects),
     )
+    return non_empty(**dict.fromkeys(_FIRST_KEYS) | _keys(container) | converted)
+
+
+def _keys(source: ApiObject) -> Body:
+    """Return the stack file keys for the `Key` fields of an object, except those that have Swarm's default."""
+    found = {}
+    for name, key, field in marked_fields(type(source), Key):
+        if (value := getattr(source, name)) != field.default and value != field.returned and value != {}:
+            found[key] = duration_text(value) if field.form is Duration else list(value) if isinstance(value, tuple) else value
+    return found
 
 
 def environment_of(env: Sequence[str]) -> Body | list[str]:
@@ -81,17 +81,7 @@ def environment_of(env: Sequence[str]) -> Body | list[str]:
 
 
 def healthcheck_body(check: Healthcheck) -> Body:
-    def span(nanoseconds: int) -> str | None:
-        return duration_text(nanoseconds) if nanoseconds else None
-
-    return non_empty(
-        test=list(check.test),
-        interval=span(check.interval),
-        timeout=span(check.timeout),
-        start_period=span(check.start_period),
-        start_interval=span(check.start_interval),
-        retries=check.retries or None,
-    )
+    return _keys(check)
 
 
 def tagged(image: str) -> str:
@@ -138,16 +128,15 @@ def _grace(nanoseconds: int | None) -> str | None:
 
 def _mount(mount: Mount, objects: StackObjects) -> Body | str:
     source = objects.volume(mount) if mount.type == "volume" and mount.source else mount.source
-    options, tmpfs = mount.volume_options, mount.tmpfs_options
     body = non_empty(
         type=mount.type,
         source=source,
         target=mount.target,
         read_only=mount.read_only or None,
         consistency=mount.consistency if mount.consistency != "default" else None,
-        volume=non_empty(nocopy=options.no_copy or None, subpath=options.subpath),
+        volume=_keys(mount.volume_options),
         bind=non_empty(propagation=mount.bind_options.propagation),
-        tmpfs=non_empty(size=tmpfs.size_bytes or None, mode=tmpfs.mode or None),
+        tmpfs=_keys(mount.tmpfs_options),
     )
     is_short = mount.type in ("volume", "bind") and source and body.keys() <= {"type", "source", "target", "read_only"}
     if is_short and ":" not in source + mount.target:
@@ -215,18 +204,18 @@ def _mode(mode: Mode) -> Body:
             "mode": str(ServiceMode.REPLICATED_JOB),
             "replicas": 1 if (total := mode.replicated_job.total_completions) is None else total,
         }
-    replicas = 1 if mode.replicated is None else mode.replicated.replicas
+    replicas = 1 if mode.replicated is None else mode.replicated.count
     return {} if replicas == 1 else {"replicas": replicas}
 
 
 def _amounts(amounts: Amounts) -> Body:
-    discrete = [one.discrete_resource_spec for one in amounts.generic_resources]
+    discrete = [one.discrete for one in amounts.generic_resources]
     return non_empty(
         cpus=cpus_text(amounts.nano_cpus),
         memory=size_text(amounts.memory_bytes),
         pids=amounts.pids or None,
         generic_resources=[
-            {"discrete_resource_spec": {"kind": one.kind, "value": one.value}} for one in discrete if one is not None
+            {"discrete_resource_spec": {"kind": one.kind, "value": one.value or 0}} for one in discrete if one is not None
         ],
     )
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.docker.swarm import Mount
 from stackd.takeover.names import KeyAllocator, folder_of
 from stackd.takeover.objects import StackObjects
 from stackd.takeover.result import Body, ImportedStack, Note
 from stackd.takeover.service import service_body
-from stackd.takeover.swarm_types import Mount, Service, Swarm
+from stackd.takeover.swarm_types import Service, Swarm
 
 LOOSE = "loose"
 """The name of the stack, and of its directory, into which an import puts Swarm services that belong to no stack (`docker

@@ -27,7 +27,7 @@ from stackd.docker_api.errors import with_explanation
 from stackd.docker_api.filters import decode_filters
 from stackd.docker_api.spec_from_json import convert_json, decode_json_object
 from stackd.http.messages import Hijack, HttpError, Request, Response
-from stackd.takeover.swarm_types import ApiObject
+from stackd.spec.docker.api_object import ApiObject
 
 if TYPE_CHECKING:
     from stackd.agent.executor.docker.attached_containers import AttachedContainers

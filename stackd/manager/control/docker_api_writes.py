@@ -23,7 +23,7 @@ from stackd.docker_api.objects import file_named, network_named
 from stackd.docker_api.refusals import Wording, creation_wording, network_exists, removal_wording, service_wording, worded
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.services import service_named
-from stackd.docker_api.spec_format import as_swarm_stores, ignored_options_warnings, normalize_spec
+from stackd.docker_api.spec_format import as_swarm_stores, ignored_options_warnings
 from stackd.docker_api.spec_from_json import (
     ParsedService,
     convert_json,
@@ -64,7 +64,7 @@ from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
-from stackd.spec.docker.body import NAMESPACE_LABEL, Body, omit_empty
+from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL
 from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings, TaskSpec
 from stackd.takeover import swarm_types
@@ -120,8 +120,7 @@ class DockerWrites:
     # Services
 
     async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerResponse:
-        data = decode_json_object(request.body)
-        wanted, sent = parse_service_spec(self._view, data), normalize_spec(data)
+        wanted = parse_service_spec(self._view, decode_json_object(request.body))
         _validate(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
         with _as_bad_request():
@@ -139,10 +138,10 @@ class DockerWrites:
             role=caller.role,
             override=request.override,
         )
-        spelling = self._spelling(request, replace(wanted, name=name, spec=spec), row.digest, sent)
+        spelling = self._spelling(request, replace(wanted, name=name, spec=spec), row.digest)
         with _for(request, service_wording(self._view, name, spec)):
             await self._command(StageContent(specs=(row,)), command, *spelling)
-        warnings = [*self._login_warnings(request), *ignored_options_warnings(sent)]
+        warnings = [*self._login_warnings(request), *ignored_options_warnings(wanted.sent)]
         return _json_response(201, {"ID": service_named(self._view, name).id, **omit_empty(Warnings=warnings)})
 
     async def _update_service(self, request: DockerRequest, caller: Caller, identifier: str) -> DockerResponse:
@@ -165,9 +164,8 @@ class DockerWrites:
                         )
                     )
             case "" | "none":
-                data = decode_json_object(request.body)
-                wanted, sent = parse_service_spec(view, data), normalize_spec(data)
-                warnings += ignored_options_warnings(sent)
+                wanted = parse_service_spec(view, decode_json_object(request.body))
+                warnings += ignored_options_warnings(wanted.sent)
                 row = view.specs.get(service.submitted.spec)
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
                     wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.pin_spec(wanted.spec))
@@ -180,7 +178,7 @@ class DockerWrites:
                 merged = _merged(view, service, wanted)
                 inputs = _changes(view, service, merged, caller, override=override)
                 if override or not _is_from_source(view, service):
-                    inputs += self._spelling(request, merged, spec_digest(merged.spec), sent, service.version)
+                    inputs += self._spelling(request, merged, spec_digest(merged.spec), service.version)
                 if inputs:
                     with _for(request, service_wording(view, service.name, merged.spec)):
                         await self._command(*inputs)
@@ -188,9 +186,7 @@ class DockerWrites:
                 raise HttpError(400, f'unrecognized rollback option {other}: use "previous" or "none"')
         return _json_response(200, {"Warnings": warnings or None})
 
-    def _spelling(
-        self, request: DockerRequest, service: ParsedService, digest: SpecDigest, sent: Body, version: int = 0
-    ) -> list[Input]:
+    def _spelling(self, request: DockerRequest, service: ParsedService, digest: SpecDigest, version: int = 0) -> list[Input]:
         """Return the command that stores how a Docker client's JSON for a service differs in form from stackd's, so that later
         responses match what it sent. This needs all managers to support it.
         """
@@ -198,7 +194,7 @@ class DockerWrites:
         if not request.node or view.cluster is None or view.cluster.feature_level < DOCKER_API_LEVEL:
             return []
         own = service_spec(view, service.name, service.stack, service.spec, service.settings)
-        spelling = spelling_of(own, as_swarm_stores(own, sent))
+        spelling = spelling_of(own, as_swarm_stores(own, service.sent))
         return [RecordSpelling(name=service.name, spec=digest, settings=service.settings, spelling=spelling, version=version)]
 
     def _login_warnings(self, request: DockerRequest) -> list[str]:

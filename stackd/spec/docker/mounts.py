@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from stackd.spec.docker.body import Body, labels, omit_empty
-from stackd.spec.document import Located, MountDocument, StackDocument
+from msgspec.structs import replace
+
+from stackd.spec.docker import swarm
+from stackd.spec.docker.api_object import absent
+from stackd.spec.docker.body import Body, labels
+from stackd.spec.document import Located, MountDocument, StackDocument, VolumeOptionsDocument
 from stackd.spec.names import name_of
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.references import ReferenceResolver
@@ -20,51 +24,37 @@ class MountBodies:
         self._problems = problems
 
     def body(self, said_mount: Located[MountDocument]) -> Body:
-        mount = said_mount.value
-        self._check_options(said_mount)
-        common = omit_empty(
-            Type=str(mount.type),
-            Target=mount.target,
-            Source=mount.source,
-            ReadOnly=mount.read_only,
-            Consistency=mount.consistency,
-        )
-        return common | self._own(said_mount)
+        return self.mount(said_mount).as_sent()
 
-    def _own(self, said_mount: Located[MountDocument]) -> Body:
-        """Return the Docker API fields that are specific to a mount's type, including its host path or volume name."""
-        mount = said_mount.value
+    def mount(self, written: Located[MountDocument]) -> swarm.Mount:
+        """Convert a mount, with its host path or volume name and the options of its type."""
+        mount = written.value
+        self._check_options(written)
+        common = swarm.Mount.of_document(mount)
         match mount.type:
             case MountType.VOLUME if mount.source:
-                return self._volume(said_mount)
+                return self._volume(written, common)
             case MountType.BIND | MountType.NPIPE:
-                return self._bind(said_mount)
+                source = self._links.host_path(written) if mount.type == MountType.BIND else mount.source
+                options = swarm.BindOptions.of_document(mount.bind) if mount.bind else absent(swarm.BindOptions)
+                return replace(common, source=source, bind_options=options)
             case MountType.TMPFS if mount.tmpfs is not None:
-                return {"TmpfsOptions": omit_empty(SizeBytes=mount.tmpfs.size, Mode=mount.tmpfs.mode)}
+                return replace(common, tmpfs_options=swarm.TmpfsOptions.of_document(mount.tmpfs))
             case MountType.CLUSTER:
-                return {"ClusterOptions": {}, "Source": self._links.mount(said_mount).source}
+                return replace(common, source=self._links.mount(written).source, cluster_options={})
             case _:
-                return {}
+                return common
 
-    def _bind(self, said_mount: Located[MountDocument]) -> Body:
-        mount = said_mount.value
-        source = self._links.host_path(said_mount) if mount.type == MountType.BIND else mount.source
-        if mount.bind is None:
-            return {"Source": source}
-        options = omit_empty(Propagation=mount.bind.propagation, CreateMountpoint=mount.bind.create_host_path)
-        return {"Source": source, "BindOptions": options}
-
-    def _volume(self, said_mount: Located[MountDocument]) -> Body:
-        mount = said_mount.value
-        options = omit_empty(NoCopy=mount.volume.nocopy, Subpath=mount.volume.subpath) if mount.volume else {}
-        if not self._links.is_defined("volume", mount.source, self._document.volumes, said_mount):
-            return {}
+    def _volume(self, written: Located[MountDocument], common: swarm.Mount) -> swarm.Mount:
+        mount = written.value
+        if not self._links.is_defined("volume", mount.source, self._document.volumes, written):
+            return common
         volume = self._document.volumes[mount.source]
+        options = swarm.VolumeOptions.of_document(mount.volume or VolumeOptionsDocument())
         if not volume.external:
-            options["Labels"] = labels(self._stack, volume.labels)
-            driver = omit_empty(Name=volume.driver, Options=volume.driver_opts or None)
-            options |= {"DriverConfig": driver} if driver else {}
-        return {"Source": name_of(self._stack, mount.source, volume), "VolumeOptions": options}
+            driver = swarm.Driver(volume.driver, volume.driver_opts).unless_empty()
+            options = replace(options, labels=labels(self._stack, volume.labels), driver_config=driver)
+        return replace(common, source=name_of(self._stack, mount.source, volume), volume_options=options)
 
     def _check_options(self, said_mount: Located[MountDocument]) -> None:
         """Report what the Docker CLI rejects: an unknown mount type, or a source or options that do not match the type."""

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar
+
+from msgspec import UNSET
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.deploy import service_nano_cpus
-from stackd.spec.docker.body import IMAGE_LABEL, Body, labels, omit_empty
+from stackd.spec.docker import swarm
+from stackd.spec.docker.api_object import ApiObject, absent
+from stackd.spec.docker.body import IMAGE_LABEL, Body, labels
 from stackd.spec.docker.mounts import MountBodies
 from stackd.spec.document import (
     AmountsDocument,
@@ -15,7 +20,6 @@ from stackd.spec.document import (
     CredentialDocument,
     HealthcheckDocument,
     Located,
-    PortDocument,
     ReferenceDocument,
     ServiceDocument,
     StackDocument,
@@ -27,6 +31,9 @@ from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.container import effective_capabilities, environment_of, hosts_of
 from stackd.spec.resolve.references import ReferenceResolver, networks_of
 from stackd.spec.stack import ServiceMode
+
+A = TypeVar("A", bound=swarm.Amounts)
+U = TypeVar("U", swarm.SecretUse, swarm.ConfigUse)
 
 
 class ServiceBodies:
@@ -41,17 +48,18 @@ class ServiceBodies:
 
     def body(self, service: ServiceDocument) -> Body:
         deploy = service.deploy
-        return omit_empty(
-            Name=scoped(self._stack, service.name),
-            Labels=labels(self._stack, {**deploy.labels, IMAGE_LABEL: service.image}),
-            TaskTemplate=self._task(service),
-            Mode=self._mode(service),
-            UpdateConfig=_update(deploy.update_config),
-            RollbackConfig=_update(deploy.rollback_config),
-            EndpointSpec=omit_empty(Mode=deploy.endpoint_mode.lower(), Ports=[_port(port.value) for port in service.ports]),
-        )
+        ports = tuple(swarm.Port.of_document(port.value) for port in service.ports)
+        return swarm.ServiceSpec(
+            name=scoped(self._stack, service.name),
+            labels=labels(self._stack, {**deploy.labels, IMAGE_LABEL: service.image}),
+            task_template=self._task(service),
+            mode=self._mode(service),
+            update_config=_update(deploy.update_config),
+            rollback_config=_update(deploy.rollback_config),
+            endpoint_spec=swarm.Endpoint(deploy.endpoint_mode.lower(), ports),
+        ).as_sent()
 
-    def _mode(self, service: ServiceDocument) -> Body:
+    def _mode(self, service: ServiceDocument) -> swarm.Mode:
         mode, replicas = service.deploy.mode or ServiceMode.REPLICATED, service.deploy.replicas
         replicas = service.scale if replicas is None else replicas
         path = f"{service.path}.deploy.mode"
@@ -61,73 +69,42 @@ class ServiceBodies:
         if mode in (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB) and replicas is not None:
             message = f"replicas cannot be set for a {mode} service"
             self._problems.error("spec.deploy.mode", message, path)
-        counts = None if replicas is None else replicas
-        match mode:
-            case ServiceMode.GLOBAL:
-                return {"Global": {}}
-            case ServiceMode.GLOBAL_JOB:
-                return {"GlobalJob": {}}
-            case ServiceMode.REPLICATED_JOB:
-                return {"ReplicatedJob": {} if counts is None else {"MaxConcurrent": counts, "TotalCompletions": counts}}
-            case _:
-                return {"Replicated": {} if counts is None else {"Replicas": counts}}
+        return swarm.Mode.of(mode, replicas)
 
-    def _task(self, service: ServiceDocument) -> Body:
+    def _task(self, service: ServiceDocument) -> swarm.Task:
         placement = service.deploy.placement
-        preferences = [{"Spread": {"SpreadDescriptor": one.spread}} for one in placement.preferences]
-        logging = service.logging
-        return omit_empty(
-            ContainerSpec=self._container(service),
-            Resources=self._resources(service),
-            RestartPolicy=self._restart(service),
-            Placement=omit_empty(
-                Constraints=list(placement.constraints), Preferences=preferences, MaxReplicas=placement.max_replicas_per_node
-            ),
-            Networks=[body for key, one in networks_of(service).items() if (body := self._network(service, key, one))],
-            LogDriver=None if logging is None else omit_empty(Name=logging.driver, Options=logging.options or None),
+        preferences = tuple(swarm.Preference(swarm.Spread(one.spread)) for one in placement.preferences)
+        networks = (self._network(service, key, one) for key, one in networks_of(service).items())
+        return swarm.Task(
+            container_spec=self._container(service),
+            resources=self._resources(service),
+            restart_policy=self._restart(service),
+            placement=swarm.Placement.of_document(placement, preferences=preferences),
+            networks=tuple(filter(None, networks)) or UNSET,
+            log_driver=swarm.Driver.of_document(service.logging) if service.logging else None,
         )
 
-    def _container(self, service: ServiceDocument) -> Body:
+    def _container(self, service: ServiceDocument) -> swarm.Container:
         cap_add, cap_drop = effective_capabilities(service.cap_add, service.cap_drop)
-        grace = service.stop_grace_period
-        container = omit_empty(
-            Image=self._image(service),
-            Command=list(service.entrypoint),
-            Args=list(service.command),
-            Hostname=service.hostname,
-            Hosts=list(hosts_of(service.extra_hosts)),
-            DNSConfig=omit_empty(Nameservers=list(service.dns), Search=list(service.dns_search), Options=list(service.dns_opt))
-            or None,
-            Healthcheck=self._healthcheck(service.healthcheck, service.path),
-            Env=list(environment_of(service)),
-            Labels=labels(self._stack, service.labels),
-            Dir=service.working_dir,
-            User=service.user,
-            Groups=list(service.group_add),
-            Mounts=[self._mounts.body(mount) for mount in service.volumes],
-            StopSignal=service.stop_signal,
-            TTY=service.tty,
-            OpenStdin=service.stdin_open,
-            ReadOnly=service.read_only,
-            Secrets=self._references("secret", service.secrets),
-            Configs=[*self._references("config", service.configs), *self._runtime_configs(service)],
-            Privileges=self._privileges(service),
-            Isolation=service.isolation,
-            Sysctls=service.sysctls or None,
-            CapabilityAdd=list(cap_add),
-            CapabilityDrop=list(cap_drop),
-            Ulimits=[
-                {"Name": name, "Soft": limit.single or limit.soft, "Hard": limit.single or limit.hard}
+        return swarm.Container.of_document(
+            service,
+            image=self._image(service),
+            hosts=hosts_of(service.extra_hosts),
+            dns=swarm.Dns.of_document(service).unless_empty(),
+            healthcheck=self._healthcheck(service.healthcheck, service.path),
+            env=environment_of(service),
+            labels=labels(self._stack, service.labels),
+            mounts=tuple(map(self._mounts.mount, service.volumes)),
+            secrets=self._references("secret", swarm.SecretUse, service.secrets),
+            configs=self._references("config", swarm.ConfigUse, service.configs) + self._runtime_configs(service),
+            privileges=self._privileges(service),
+            capability_add=cap_add,
+            capability_drop=cap_drop,
+            ulimits=tuple(
+                swarm.Ulimit(name, soft=limit.single or limit.soft, hard=limit.single or limit.hard)
                 for name, limit in sorted(service.ulimits.items())
-            ],
-            OomScoreAdj=service.oom_score_adj,
+            ),
         )
-        # For these two fields, the API distinguishes zero or false from unset.
-        if grace is not None:
-            container["StopGracePeriod"] = grace
-        if service.init is not None:
-            container["Init"] = service.init
-        return container
 
     def _image(self, service: ServiceDocument) -> str:
         """Return the service's image reference, adding `:latest` if it has no tag."""
@@ -138,91 +115,70 @@ class ServiceBodies:
         self._check(shorthand.image, service.image, path)
         return shorthand.parse_or_default(shorthand.image_with_tag, service.image, service.image)
 
-    def _healthcheck(self, check: HealthcheckDocument | None, path: str) -> Body | None:
+    def _healthcheck(self, check: HealthcheckDocument | None, path: str) -> swarm.Healthcheck | None:
         if check is None:
             return None
         if check.disable:
             if check.test:
                 message = f"{path}.healthcheck sets both test and disable"
                 self._problems.key_error("spec.healthcheck.bad", message, f"{path}.healthcheck.disable")
-            return {"Test": ["NONE"]}
-        return omit_empty(
-            Test=list(check.test),
-            Interval=check.interval,
-            Timeout=check.timeout,
-            StartPeriod=check.start_period,
-            StartInterval=check.start_interval,
-            Retries=check.retries,
-        )
+            return swarm.Healthcheck(test=("NONE",))
+        return swarm.Healthcheck.of_document(check)
 
-    def _network(self, service: ServiceDocument, key: str, written: AttachmentDocument | None) -> Body | None:
+    def _network(self, service: ServiceDocument, key: str, written: AttachmentDocument | None) -> swarm.Attachment | None:
         found = self._links.attachment(service, key, written)
         if found is None:
             return None
         aliases = list(written.aliases) if written else []
         if found.network not in PREDEFINED_NETWORKS:
             aliases.append(service.name)
-        return omit_empty(Target=found.network, Aliases=aliases, DriverOpts=dict(found.driver_options) or None)
+        return swarm.Attachment.of_record(found, target=found.network, aliases=tuple(aliases))
 
-    def _references(self, kind: str, references: tuple[Located[ReferenceDocument], ...]) -> list[Body]:
+    def _references(self, kind: str, use: type[U], references: tuple[Located[ReferenceDocument], ...]) -> tuple[U, ...]:
         """Return the Docker API objects that mount a service's configs or secrets (as selected by `kind`) as files, sorted by
         name.
         """
         known = self._document.secrets if kind == "secret" else self._document.configs
-        found: list[Body] = []
+        found: list[U] = []
         targets: set[str] = set()
         for item in references:
             reference = item.value
             if not self._links.is_defined(kind, reference.source, known, item):
                 continue
             name = name_of(self._stack, reference.source, known[reference.source])
-            file = {
-                "Name": reference.target or reference.source,
-                "UID": reference.uid or "0",
-                "GID": reference.gid or "0",
-                "Mode": 0o444 if reference.mode is None else reference.mode,
-            }
-            if file["Name"] in targets:
-                message = f"{item.path}: the target {file['Name']} is already in use"
+            mode = 0o444 if reference.mode is None else reference.mode
+            file = swarm.TargetFile(reference.target or reference.source, reference.uid or "0", reference.gid or "0", mode)
+            if file.name in targets:
+                message = f"{item.path}: the target {file.name} is already in use"
                 self._problems.error_at("spec.mount.duplicate", message, item, "use a different target")
-            targets.add(str(file["Name"]))
-            title = kind.capitalize()
-            found.append({"File": file, f"{title}ID": name, f"{title}Name": name})
-        return sorted(found, key=lambda body: str(body[f"{kind.capitalize()}Name"]))
+            targets.add(file.name)
+            found.append(use(file=file, id=name, name=name))
+        return tuple(sorted(found, key=lambda one: one.name))
 
-    def _runtime_configs(self, service: ServiceDocument) -> list[Body]:
+    def _runtime_configs(self, service: ServiceDocument) -> tuple[swarm.ConfigUse, ...]:
         """Return the Docker API reference to the config that a service's `credential_spec` names, if any. That config is for
         the container runtime and is not mounted as a file.
         """
         credentials = self._links.credentials(service)
         if credentials is None or not credentials.config:
-            return []
-        return [{"ConfigID": credentials.config, "ConfigName": credentials.config, "Runtime": {}}]
+            return ()
+        return (swarm.ConfigUse(id=credentials.config, name=credentials.config, runtime=ApiObject()),)
 
-    def _privileges(self, service: ServiceDocument) -> Body:
+    def _privileges(self, service: ServiceDocument) -> swarm.Privileges:
         """Return the Docker API `Privileges` object of a service, which the Docker CLI always sends with all of its fields."""
-        credentials = None
         found = self._links.credentials(service) if service.credential_spec != CredentialDocument() else None
-        if found is not None:
-            credentials = {"Config": found.config, "File": found.file, "Registry": found.registry}
-        return {"CredentialSpec": credentials, "SELinuxContext": None, "NoNewPrivileges": False}
+        return swarm.Privileges(swarm.CredentialSpec.of_record(found) if found else None, no_new_privileges=False)
 
-    def _resources(self, service: ServiceDocument) -> Body:
+    def _resources(self, service: ServiceDocument) -> swarm.Resources:
         resources = service.deploy.resources
         for name in ("limits", "reservations"):
             amounts = getattr(resources, name)
             if amounts is not None and amounts.cpus:
                 self._check(shorthand.nano_cpus, amounts.cpus, f"{service.path}.deploy.resources.{name}.cpus")
-        limits = None if resources.limits is None else _amounts(resources.limits)
-        limits = (
-            omit_empty(NanoCPUs=service_nano_cpus(service) or None, MemoryBytes=service.mem_limit or None) | (limits or {})
-            or limits
+        return swarm.Resources(
+            _amounts(resources.limits, swarm.Amounts(service_nano_cpus(service), service.mem_limit, service.pids_limit)),
+            _amounts(resources.reservations, swarm.Reservations(memory_bytes=service.mem_reservation)),
         )
-        if service.pids_limit:
-            limits = {"Pids": service.pids_limit, **(limits or {})}
-        reserved = None if resources.reservations is None else _amounts(resources.reservations)
-        reserved = omit_empty(MemoryBytes=service.mem_reservation or None) | (reserved or {}) or reserved
-        return omit_empty(Limits=limits, Reservations=reserved)
 
     def _check(self, parse: Callable[[str], object], text: str, path: str) -> None:
         """Report an error at `path` if `parse` rejects `text`."""
@@ -231,36 +187,21 @@ class ServiceBodies:
         except StackdError as error:
             self._problems.error(error.code, f"{path}: {error.message}", path, error.hint)
 
-    def _restart(self, service: ServiceDocument) -> Body | None:
-        policy = service.deploy.restart_policy
-        if policy is not None:
-            body = omit_empty(Condition=policy.condition)
-            for name, value in (("Delay", policy.delay), ("MaxAttempts", policy.max_attempts), ("Window", policy.window)):
-                if value is not None:
-                    body[name] = value
-            return body
+    def _restart(self, service: ServiceDocument) -> swarm.Restart:
+        if service.deploy.restart_policy is not None:
+            return swarm.Restart.of_document(service.deploy.restart_policy)
         self._check(shorthand.restart, service.restart, f"{service.path}.restart")
         short = shorthand.parse_or_default(shorthand.restart, service.restart, None)
-        return None if short is None else omit_empty(Condition=str(short.condition), MaxAttempts=short.max_attempts)
+        return swarm.Restart(str(short.condition), max_attempts=short.max_attempts or UNSET) if short else absent(swarm.Restart)
 
 
-def _port(port: PortDocument) -> Body:
-    return omit_empty(
-        Protocol=str(port.protocol), TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode)
-    )
-
-
-def _update(update: UpdateDocument | None) -> Body | None:
+def _update(update: UpdateDocument | None) -> swarm.Update | None:
     if update is None:
         return None
-    body = omit_empty(
-        Delay=update.delay,
-        FailureAction=update.failure_action,
-        Monitor=update.monitor,
-        MaxFailureRatio=_number(update.max_failure_ratio),
-        Order=update.order,
+    parallelism = 1 if update.parallelism is None else update.parallelism
+    return swarm.Update.of_document(
+        update, parallelism=parallelism, max_failure_ratio=_number(update.max_failure_ratio) or UNSET
     )
-    return {**body, "Parallelism": 1 if update.parallelism is None else update.parallelism}
 
 
 def _number(value: float) -> float | int:
@@ -268,13 +209,14 @@ def _number(value: float) -> float | int:
     return int(value) if value.is_integer() else value
 
 
-def _amounts(amounts: AmountsDocument) -> Body:
-    named = [one.discrete_resource_spec for one in amounts.generic_resources]
-    return omit_empty(
-        NanoCPUs=shorthand.parse_or_default(shorthand.nano_cpus, amounts.cpus, 0),
-        MemoryBytes=amounts.memory,
-        Pids=amounts.pids,
-        GenericResources=[
-            {"DiscreteResourceSpec": omit_empty(Kind=one.kind, Value=one.value)} for one in named if one is not None
-        ],
+def _amounts(written: AmountsDocument | None, fallback: A) -> A:
+    """Convert limits or reservations. `fallback` has the amounts of the service's own keys, such as `mem_limit`."""
+    if written is None:
+        return fallback.unless_empty()
+    counted = filter(None, (one.discrete_resource_spec for one in written.generic_resources))
+    return type(fallback)(
+        nano_cpus=shorthand.parse_or_default(shorthand.nano_cpus, written.cpus, 0) or fallback.nano_cpus,
+        memory_bytes=written.memory or fallback.memory_bytes,
+        pids=written.pids or fallback.pids,
+        generic_resources=tuple(swarm.Generic(discrete=swarm.Discrete(one.kind, one.value or UNSET)) for one in counted),
     )

@@ -130,9 +130,9 @@ def _read_secret_values(docker: DockerCli, swarm: swarm_types.Swarm, stacks: Col
             continue
         tasks = docker.lines("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.id={service.id}")
         for use in container.secrets if tasks else ():
-            path = posixpath.join("/run/secrets", use.file.name if use.file is not None else use.secret_name)
+            path = posixpath.join("/run/secrets", use.file.name if use.file is not None else use.name)
             if (value := docker.content("exec", tasks[0], "cat", path)) is not None:
-                yield use.secret_name, value
+                yield use.name, value
 
 
 def _read_placement(docker: DockerCli, services: Sequence[str]) -> dict[str, list[str]]:

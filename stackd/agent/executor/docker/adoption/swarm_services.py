@@ -10,10 +10,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from msgspec.structs import replace
+
 from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
 from stackd.api.control.swarm_migration import SwarmServiceView
+from stackd.spec.docker.swarm import Mode, Replicated, ServiceSpec, Task
+from stackd.takeover.swarm_types import Service, decode_response
 
 STACK = "com.docker.stack.namespace"
 SERVICE_ID = "com.docker.swarm.service.id"
@@ -64,24 +68,20 @@ class SwarmServices:
         filters = {"label": f"{STACK}={stack}"}
         found = await self._containers.call(lambda client: client.services(filters=filters))
         tasks = await self._containers.call(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
-        return [_service(one["Spec"], [task for task in tasks if task["ServiceID"] == one["ID"]]) for one in found]
+        services = decode_response(found, list[Service])
+        return [_service(one.spec, [task for task in tasks if task["ServiceID"] == one.id]) for one in services]
 
     async def scale_down(self, service: str) -> None:
         """Scale a Swarm service to zero tasks. Does nothing if it has none or doesn't exist."""
 
-        def scaled_down(spec: Body, tasks: int) -> Body:
-            labels, mode = spec.get("Labels") or {}, spec["Mode"]
-            if SAVED_REPLICAS_LABEL in labels:
+        def scaled_down(spec: ServiceSpec, tasks: int) -> Body:
+            if SAVED_REPLICAS_LABEL in spec.labels:
                 return {}
-            if "Global" in mode:
-                return {
-                    "labels": {**labels, SAVED_REPLICAS_LABEL: str(tasks)},
-                    "task_template": _with_constraints(spec, [*_constraints(spec), _NO_NODE_CONSTRAINT]),
-                }
-            replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
-            if not replicas:
-                return {}
-            return {"labels": {**labels, SAVED_REPLICAS_LABEL: str(replicas)}, "mode": {"Replicated": {"Replicas": 0}}}
+            wanted = _wanted_tasks(spec, tasks)
+            saved = {"labels": {**spec.labels, SAVED_REPLICAS_LABEL: str(wanted)}}
+            if spec.mode.global_:
+                return saved | _set_constraints(spec, *_constraints(spec), _NO_NODE_CONSTRAINT)
+            return saved | _set_replicas(0) if wanted else {}
 
         await self._change(service, scaled_down)
 
@@ -91,14 +91,10 @@ class SwarmServices:
         """
         constraint = f"node.hostname == {host}"
 
-        def pinned(spec: Body, _tasks: int) -> Body:
+        def pinned(spec: ServiceSpec, _tasks: int) -> Body:
             constraints = _constraints(spec)
-            is_due = (
-                SAVED_REPLICAS_LABEL in (spec.get("Labels") or {})
-                and "Global" not in spec["Mode"]
-                and constraint not in constraints
-            )
-            return {"task_template": _with_constraints(spec, [*constraints, constraint])} if is_due else {}
+            is_due = SAVED_REPLICAS_LABEL in spec.labels and not spec.mode.global_ and constraint not in constraints
+            return _set_constraints(spec, *constraints, constraint) if is_due else {}
 
         await self._change(service, pinned)
 
@@ -107,19 +103,19 @@ class SwarmServices:
         down or doesn't exist.
         """
 
-        def restored(spec: Body, _tasks: int) -> Body:
-            labels = dict(spec.get("Labels") or {})
+        def restored(spec: ServiceSpec, _tasks: int) -> Body:
+            labels = dict(spec.labels)
             if SAVED_REPLICAS_LABEL not in labels:
                 return {}
             replicas = labels.pop(SAVED_REPLICAS_LABEL)
-            if "Global" in spec["Mode"]:
+            if spec.mode.global_:
                 left = [one for one in _constraints(spec) if one != _NO_NODE_CONSTRAINT]
-                return {"labels": labels, "task_template": _with_constraints(spec, left)}
-            return {"labels": labels, "mode": {"Replicated": {"Replicas": int(replicas or 1)}}}
+                return {"labels": labels} | _set_constraints(spec, *left)
+            return {"labels": labels} | _set_replicas(int(replicas or 1))
 
         await self._change(service, restored)
 
-    async def _change(self, service: str, change: Callable[[Body, int], Body]) -> None:
+    async def _change(self, service: str, change: Callable[[ServiceSpec, int], Body]) -> None:
         """Update a service, retrying on version conflicts. `change` receives its spec and task count, and returns the
         changes.
         """
@@ -127,7 +123,7 @@ class SwarmServices:
         def update(client: Any) -> None:
             found = client.inspect_service(service)
             tasks = client.tasks(filters={"service": service, "desired-state": "running"})
-            if changes := change(found["Spec"], len(tasks)):
+            if changes := change(decode_response(found, Service).spec, len(tasks)):
                 client.update_service(service, found["Version"]["Index"], fetch_current_spec=True, **changes)
 
         for left in reversed(range(_ATTEMPTS)):
@@ -144,26 +140,35 @@ def labels_of(container: Body) -> Mapping[str, str]:
     return found
 
 
-def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
+def _service(spec: ServiceSpec, tasks: list[Body]) -> SwarmServiceView:
     """Summarize a Swarm service's task count, nodes and ports. If it was scaled down for a migration, `wanted` is its former
     number of tasks.
     """
-    before, mode = (spec.get("Labels") or {}).get(SAVED_REPLICAS_LABEL), spec["Mode"]
+    before = spec.labels.get(SAVED_REPLICAS_LABEL)
     running = [task for task in tasks if task["Status"]["State"] == "running"]
-    replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
-    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     return SwarmServiceView(
-        name=spec["Name"],
-        wanted=int(before) if before is not None else len(tasks) if "Global" in mode else replicas,
+        name=spec.name,
+        wanted=_wanted_tasks(spec, len(tasks)) if before is None else int(before),
         nodes=tuple(str(task.get("NodeID", "")) for task in running),
-        ports=tuple(sorted({port["TargetPort"] for port in ports if port.get("Protocol", "tcp") == "tcp"})),
+        ports=tuple(sorted({port.target_port for port in spec.endpoint_spec.ports if port.protocol == "tcp"})),
         silent=before is not None,
     )
 
 
-def _constraints(spec: Body) -> list[str]:
-    return list((spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ())
+def _wanted_tasks(spec: ServiceSpec, present: int) -> int:
+    """Return a service's replicas, the `present` number of tasks if it is global, or 0 if it is a job."""
+    if spec.mode.replicated:
+        return spec.mode.replicated.replicas or 0
+    return present if spec.mode.global_ else 0
 
 
-def _with_constraints(spec: Body, constraints: list[str]) -> Body:
-    return {"Placement": {**(spec["TaskTemplate"].get("Placement") or {}), "Constraints": constraints}}
+def _constraints(spec: ServiceSpec) -> tuple[str, ...]:
+    return spec.task_template.placement.constraints
+
+
+def _set_constraints(spec: ServiceSpec, *constraints: str) -> Body:
+    return {"task_template": Task(placement=replace(spec.task_template.placement, constraints=constraints)).to_json()}
+
+
+def _set_replicas(count: int) -> Body:
+    return {"mode": Mode(Replicated(count)).to_json()}
