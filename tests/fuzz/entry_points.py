@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control import runs
+from stackd.api.control import cluster_file, commits, environment_keys, plans, restores, runs, urls
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
@@ -35,15 +35,18 @@ from stackd.engine.check import check_state
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
-from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.values import Availability, Principal, PrincipalKind, UserRole
 from stackd.manager import views as manager_views
 from stackd.manager.core.reply import accepted
+from stackd.security.age import recipient_of
 from stackd.simulation.loop import run
 from stackd.spec.stack import NetworkSpec, Pool, StackSpec
 from stackd.spec.validation import VXLAN_OPTION
-from tests.fuzz.runner import main
+from tests.fuzz.proxy_labels import DEFAULT_RULE, odd_labels
+from tests.fuzz.runner import INTERNAL_CODES, main
 from tests.fuzz.values import odd_json, odd_record, odd_text
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, first
+from tests.support.builders.managed_cluster import RECOVERY_KEY, STAGING_KEY
 from tests.support.builders.spec import as_yaml, load
 
 CASES = 25
@@ -141,8 +144,35 @@ LIMITED = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"),
 _REPOSITORY = "https://git.test/ops.git"
 _PREVIEW = "services: {web: {image: web, ports: ['8080:80'], volumes: ['data:/data']}}\nvolumes: {data: {}}"
 
-_LISTS = (control.STATUS, control.STACKS, control.NODES, control.NETWORKS, control.CONFIGS)
-_INTERNAL = ("engine.fault", "api.internal")
+_OPERATIONS = (
+    (cluster_file.SET_RECOVERY_KEY, {"identity": RECOVERY_KEY}),
+    (cluster_file.EXPORT_CLUSTER, {"recipients": (recipient_of(RECOVERY_KEY),)}),
+    (cluster_file.BIND_NODE, {"node": "host1", "entry": "east"}),
+    (cluster_file.PLAN_LABELS, {"node": "host1", "labels": ((ENTRY_LABEL, "81:444"),), "labels_removed": ("a",)}),
+    (cluster_file.PLAN_REBUILD, {}),
+    (cluster_file.REBUILD_PROGRESS, {}),
+    (commits.COMMIT_RESULT, {"source": "staging", "commit": "a1" * 20}),
+    (environment_keys.ADD_ENVIRONMENT_KEY, {"name": "qa", "identity": STAGING_KEY}),
+    (environment_keys.BIND_KEY, {"name": "qa", "sources": ("staging",), "users": ("ci",)}),
+    *((plans.PLAN_SERVICE_COMMAND, {"name": "shop_web", "command": one, "replicas": 3}) for one in plans.ServiceCommand),
+    (plans.PLAN_AVAILABILITY, {"node": "host1", "availability": Availability.DRAIN}),
+    (restores.SKIP_BACKUP, {"name": "shop"}),
+    (restores.PREVIEW_DATA_ROLLBACK, {}),
+    (restores.START_DATA_ROLLBACK, {}),
+    (restores.DATA_ROLLBACK, {}),
+    (restores.CANCEL_DATA_ROLLBACK, {}),
+    (restores.REHEARSE, {"name": "shop", "services": ("web",), "timeout_ns": 10**11}),
+    (restores.REHEARSAL, {"name": "shop"}),
+    (restores.STOP_REHEARSAL, {"name": "shop"}),
+    (control.SET_STOPPED, {"stopped": True, "stacks": ("shop",), "services": ("hello",)}),
+    (control.SET_STOPPED, {"stopped": False, "stacks": ("shop",)}),
+    (control.SERVICES, {"revisions": ("1",)}),
+    (control.UPDATE_CLUSTER, {"ingress": control.IngressRequest(default_rule=DEFAULT_RULE, trust=("10.0.0.0/8",))}),
+    (urls.URLS, {"stacks": ("shop", "other")}),
+)
+"""Methods with the fields of a valid request. A method follows those that prepare the cluster for it."""
+
+_LISTS = (control.STATUS, control.STACKS, control.NODES, control.NETWORKS, control.CONFIGS, environment_keys.ENVIRONMENT_KEYS)
 REPLICAS_RUN = 50
 """Valid cases with more replicas than this are skipped, because running them would only be slow."""
 
@@ -173,8 +203,8 @@ class Round:
 
     async def _case(self) -> None:
         entry_points: tuple[Callable[[], Awaitable[object]], ...] = (
-            *(self._stack_file, self._apply, self._docker_update) * 3,
-            *(self._user, self._limited_user),
+            *(self._stack_file, self._apply, self._docker_update, self._operation) * 3,
+            *(self._user, self._limited_user, self._proxy_labels),
             *(self._docker_create, self._command, self._one_off, self._node_label, self._environment),
         )
         before = self._objects()
@@ -183,7 +213,7 @@ class Round:
         except SpecErrors:
             return
         except StackdError as error:
-            if error.code in _INTERNAL or self._objects() != before:
+            if error.code in INTERNAL_CODES or self._objects() != before:
                 raise AssertionError("a refused input caused an internal error or changed the cluster") from error
             return
         self.accepted += 1
@@ -249,6 +279,25 @@ class Round:
         method, request = self._random.choice(commands)
         self.last = request = odd_record(self._random, request)
         codec.encode(await self._live.calls.call(method, request, ANN))
+
+    async def _operation(self) -> None:
+        """Send an odd request, after the valid ones that come before it in the table."""
+        at = self._random.randrange(len(_OPERATIONS))
+        for method, fields in _OPERATIONS[max(0, at - 2) : at]:
+            self.last = request = method.request(**fields)
+            try:
+                codec.encode(await self._live.calls.call(method, request, ANN))
+            except StackdError as error:
+                if error.code in INTERNAL_CODES:
+                    raise
+        method, fields = _OPERATIONS[at]
+        self.last = request = Empty() if method.request is Empty else odd_record(self._random, method.request(**fields))
+        if not REPLICAS_RUN < getattr(request, "replicas", 0) <= 100_000:
+            codec.encode(await self._live.calls.call(method, request, self._random.choice((ANN, ANN, LIMITED))))
+
+    async def _proxy_labels(self) -> None:
+        body = {**SERVICE, "Labels": odd_labels(self._random) | _DOCKER_LABELS}
+        await self._docker("services/hello/update", body, version=str(self._live.service("hello").version))
 
     async def _user(self) -> None:
         oidc = OidcBinding(issuer="https://ci.test/api", claims=(("repository_id", "4711"),))
@@ -325,7 +374,7 @@ class Round:
         calls = self._live.calls
         views: list[tuple[Unary[Any, Any], Any]] = [(method, Empty()) for method in _LISTS]
         views += [(control.SERVICES, control.ListRequest()), (control.TASKS, control.ListRequest())]
-        views += [(control.HISTORY, control.HistoryRequest())]
+        views += [(control.HISTORY, control.HistoryRequest()), (urls.URLS, urls.UrlsRequest(stacks=("shop", "other")))]
         for service in self._live.view.services.values():
             if not service.removing:
                 views += [(control.INSPECT, control.NameRequest(name=service.name)), (WHY, WhyRequest(name=service.name))]

@@ -1,17 +1,51 @@
-"""The command line of the fuzzers that play seeded rounds."""
+"""The command line of the fuzzers that play seeded rounds, and helpers for their targets."""
 
 from __future__ import annotations
 
 import argparse
 import logging
 import signal
+import tempfile
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
-from functools import partial
+from contextlib import contextmanager
+from functools import partial, wraps
+from pathlib import Path
 
 ROUND_CPU_SECONDS = 10
 """CPU time after which a round counts as hanging. A round takes less than a second."""
+
+INTERNAL_CODES = ("engine.fault", "api.internal")
+
+
+def refusing(*errors):
+    """Make a fuzz target return False if it raises one of its documented `errors`, and otherwise True."""
+
+    def decorate(target):
+        @wraps(target)
+        def is_accepted(random):
+            try:
+                target(random)
+            except errors:
+                return False
+            return True
+
+        return is_accepted
+
+    return decorate
+
+
+@contextmanager
+def folder_with(files):
+    """Create a temporary directory with private `files`."""
+    with tempfile.TemporaryDirectory() as folder:
+        for name, data in files.items():
+            path = Path(folder, name)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch(0o600)
+            path.write_bytes(data)
+        yield Path(folder)
 
 
 def main(module: str, play_round: Callable[[int], object], cases: int) -> int:

@@ -92,3 +92,12 @@ def odd_bytes(random: Random, data: bytes) -> bytes:
         piece = random.choice((b"", random.randbytes(1), data[at:end] * 2, random.choice(TEXTS).encode()))
         data = data[:at] + piece + data[end:]
     return data
+
+
+def odd_source(random: Random, data: bytes) -> bytes:
+    """Return a text file with damaged bytes or an odd number."""
+    return odd_bytes(random, data) if random.random() < 0.5 else odd_text(random, data.decode()).encode()
+
+
+def odd_syntax(random: Random, text: str) -> str:
+    return odd_source(random, text.encode()).decode(errors="replace")
