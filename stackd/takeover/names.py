@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import chain
 
 from stackd.base.errors import StackdError
 from stackd.spec.names import scoped
@@ -38,7 +39,7 @@ class KeyAllocator:
         `shop_data`).
         """
         inner = name.removeprefix(self._prefix)
-        for key in (_key(inner), _key(name), *(f"{_key(name)}_{number}" for number in range(2, 1000))):
+        for key in chain((_key(inner), _key(name)), (f"{_key(name)}_{number}" for number in range(2, 1000))):
             if self._names.setdefault(key, name) == name:
                 return key
         raise StackdError("cli.import.names", f"too many objects have names similar to {name}")
