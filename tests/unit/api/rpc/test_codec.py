@@ -34,7 +34,7 @@ def test_encoding_of_an_rpc_callers_identity_is_compatible_with_the_first_releas
     assert decoder(Caller).decode(encode(first(principal))) == Caller(principal=principal)
 
 
-@pytest.mark.parametrize("wire", [b"", b"\xc1", codec.encode([1]), codec.encode({"stack": 1})])
+@pytest.mark.parametrize("wire", [b"", b"\xc1", b"\x81\xa5stack\xa1\xff", codec.encode([1]), codec.encode({"stack": 1})])
 def test_decode_rejects_malformed_messages(wire: bytes) -> None:
     with pytest.raises(StackdError) as caught:
         codec.decode(wire, ListRequest)
