@@ -10,6 +10,7 @@ import os
 import shutil
 import stat
 import tarfile
+from contextlib import contextmanager
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -126,7 +127,7 @@ def unpack(
     Raises InvalidArchive, OSError or tarfile.TarError.
     """
     count, times = 0, []
-    with tarfile.open(fileobj=source, mode="r|*", bufsize=_CHUNK) as archive:
+    with _reading(source) as archive:
         for member in archive:
             archive.members = []  # type: ignore[attr-defined]
             parts = _split_entry_path(member.name, renamed)
@@ -152,6 +153,16 @@ def unpack(
     for file_path, time in reversed(times):  # directories last: creating a child changes the parent's mtime
         os.utime(file_path, (time, time), follow_symlinks=False)
     return count
+
+
+@contextmanager
+def _reading(source: BinaryIO) -> Iterator[tarfile.TarFile]:
+    """Open a tar stream. Raises InvalidArchive for a value in a header that tarfile or a system call can't take."""
+    try:
+        with tarfile.open(fileobj=source, mode="r|*", bufsize=_CHUNK) as archive:
+            yield archive
+    except (ValueError, OverflowError) as error:
+        raise InvalidArchive(f"the archive has an invalid header: {error}") from error
 
 
 def _split_entry_path(name: str, renamed: tuple[str, str] | None) -> list[str]:

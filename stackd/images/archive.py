@@ -81,7 +81,11 @@ def open_archive(file: BinaryIO, scratch: Path) -> Iterator[ImageArchive]:
                 plain = open_files.enter_context(tempfile.TemporaryFile(dir=scratch))
                 _copy_uncompressed(file, plain, space_guard)
                 file = plain
-            yield ImageArchive(open_files.enter_context(tarfile.open(fileobj=file, mode="r:")), space_guard)
+            try:
+                archive = ImageArchive(open_files.enter_context(tarfile.open(fileobj=file, mode="r:")), space_guard)
+            except (ValueError, OverflowError) as error:  # for numbers in PAX headers
+                raise _invalid_archive(str(error)) from error
+            yield archive
         except (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile) as error:
             raise _invalid_archive(str(error)) from error
 

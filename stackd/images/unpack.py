@@ -267,7 +267,7 @@ def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
         return f"refused {error}"
     except MemoryError:
         return "refused a tar header is too large"
-    except (DigestMismatchError, tarfile.TarError, EOFError, ValueError, zlib.error, gzip.BadGzipFile) as error:
+    except (DigestMismatchError, tarfile.TarError, EOFError, ValueError, OverflowError, zlib.error, gzip.BadGzipFile) as error:
         return f"damaged {error}"
     except OSError as error:
         return (

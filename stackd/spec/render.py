@@ -256,6 +256,8 @@ def duration_text(nanoseconds: int) -> str:
     """Format a duration as Go does: `1m30s`, `500ms`, `1h0m0s`."""
     if not nanoseconds:
         return "0s"
+    if nanoseconds < 0:
+        return f"-{duration_text(-nanoseconds)}"
     if nanoseconds < SECOND:
         unit, name = next((unit, name) for unit, name in _SMALL_UNITS if nanoseconds >= unit)
         return f"{_decimal(nanoseconds, unit)}{name}"

@@ -48,10 +48,12 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Sta
         stop_grace_period=_grace(container.stop_grace_period),
         ulimits={limit.name: {"soft": limit.soft, "hard": limit.hard} for limit in container.ulimits},
         credential_spec=_credentials(spec.name, container, objects),
-        extra_hosts=[f"{name}:{address}" for address, *names in map(str.split, container.hosts) for name in names],
+        extra_hosts=[
+            f"{name}:{address}" for address, *names in filter(None, map(str.split, container.hosts)) for name in names
+        ],
         **_keys(container.dns),
         logging=None if task.log_driver is None else _keys(task.log_driver),
-        healthcheck=None if container.healthcheck is None else healthcheck_body(container.healthcheck),
+        healthcheck=None if container.healthcheck is None else _keys(container.healthcheck),
         volumes=[_mount(mount, objects) for mount in container.mounts],
         configs=[objects.config(use) for use in container.configs if use.file is not None],
         secrets=[objects.secret(use) for use in container.secrets if use.file is not None],

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from stackd.base.numbers import INT64_MAX
 from stackd.base.time import Instant
 from stackd.engine.state.data_identity import DataIdentity, DiskState, FoundCopy
 from stackd.util.files import write_atomic
@@ -40,7 +41,8 @@ def inspect_folder(name: str, folder: Path) -> FoundCopy:
         return FoundCopy(name=name, state=DiskState.ABSENT)
     mark = None
     with suppress(FileNotFoundError, msgspec.DecodeError):
-        mark = msgspec.json.decode(folder.with_name(_MARK).read_bytes(), type=DataIdentity)
+        found = msgspec.json.decode(folder.with_name(_MARK).read_bytes(), type=DataIdentity)
+        mark = found if 0 <= found.generation <= INT64_MAX and 0 <= found.backups <= INT64_MAX else None
     times = list(islice(_modification_times(folder), _DATED_ENTRIES))
     written_at = Instant(max(0, min(max(times, default=0), time.time_ns())))  # a task can set any time
     return FoundCopy(name=name, state=DiskState.FILLED if times else DiskState.EMPTY, mark=mark, written_at=written_at)

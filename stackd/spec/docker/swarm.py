@@ -169,12 +169,12 @@ class Container(ApiObject, frozen=True):
 
 
 class Named(ApiObject, frozen=True):
-    kind: str
-    value: str
+    kind: str = ""
+    value: str = ""
 
 
 class Discrete(ApiObject, frozen=True):
-    kind: str
+    kind: str = ""
     value: Annotated[int | UnsetType, Returned(UNSET)] = UNSET
 
 

@@ -40,9 +40,12 @@ def test_field_that_is_always_written_is_written_at_its_default():
     assert swarm.Port(target_port=1).to_json() == {"Protocol": "tcp", "TargetPort": 1, "PublishMode": "ingress"}
 
 
-def test_generic_resource_of_zero_units_can_be_sent_back():
+@pytest.mark.parametrize(
+    "resource", [{"DiscreteResourceSpec": {"Kind": "", "Value": 0}}, {"NamedResourceSpec": {"Kind": "", "Value": ""}}]
+)
+def test_generic_resource_with_empty_values_can_be_sent_back(resource):
     data = with_container()
-    reserved = {"GenericResources": [{"DiscreteResourceSpec": {"Kind": "gpu", "Value": 0}}]}
+    reserved = {"GenericResources": [resource]}
     data["TaskTemplate"]["Resources"] = {"Reservations": reserved}
     assert parse_service_spec(VIEW, returned(data)) == parse_service_spec(VIEW, data)
 
