@@ -31,10 +31,21 @@ from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 from tests.support.images.rootfs import busybox_archive
 
 IMAGE = "localhost/web:1"
-PROGRAM = ["sh", "-c", "mkdir /www; echo hello > /www/index.html; sleep 1; exec httpd -f -p 8000 -h /www"]
+PAGES = "mkdir /www; echo hello > /www/index.html; cat /proc/sys/kernel/random/uuid > /www/id"
+PROGRAM = ["sh", "-c", f"{PAGES}; sleep 1; exec httpd -f -p 8000 -h /www"]
 CHECK = "wget -qO- http://127.0.0.1:8000/"
 PORT = 8080
 SIZES = (3, 10)
+
+CLIENT = """
+until [ $(sort -u /ids | wc -l) -ge $0 ]; do
+  for address in $(nslookup -type=a tasks.web. | awk '/^Address: [0-9.]+$/ {print $2}'); do
+    timeout 1 wget -qO- http://$address:8000/id >> /ids 2> /dev/null &
+  done
+  sleep 0.1
+done
+"""
+"""Asks every replica that the service's name leads to, until `$0` different ones have answered."""
 
 TARGETS = {
     ("release_3", "swarm"): 0.75,
@@ -64,8 +75,8 @@ def measure_stackd(rounds: int) -> Figures:
                 figures[f"release_{size}"] = _median(rounds, partial(_seconds, release))
             figures["requests"] += requests.answered + len(requests.failed)
             figures["requests_failed"] += len(requests.failed)
-        crash = partial(_crash_to_serving, engine, lambda: {task.id for task in cluster[0].running_tasks("shop_web")})
-        figures["crash_to_serving"] = _median(rounds, crash)
+        apply(deploy={"replicas": SIZES[0]})
+        figures["crash_to_serving"] = _median(rounds, partial(_crash_to_serving, engine))
         return figures | _downtime(rounds, host, partial(apply, volumes=["data:/data"], deploy={"replicas": 1}))
 
 
@@ -77,19 +88,19 @@ def measure_swarm(rounds: int) -> Figures:
             command = ["docker", "-H", engine.url, "service", verb, "--quiet", "--no-resolve-image", *arguments]
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
-        def running() -> set[str]:
-            lines = engine.docker("service", "ps", "web", "--format", "{{.ID}} {{.CurrentState}}").splitlines()
-            return {line.split()[0] for line in lines if " Running" in line}
-
         check = ("--health-cmd", CHECK, "--health-interval=10s", "--health-start-period=1m")
-        service("create", "--name=web", "--init", f"--replicas={SIZES[0]}", "--update-order=start-first", *check, IMAGE)
+        create = partial(service, "create", "--name=web", "--init", f"--replicas={SIZES[0]}", *check)
+        create("--update-order=start-first", IMAGE)
         figures = {}
         for size in SIZES:
             service("update", f"--replicas={size}", "web")
             figures[f"release_{size}"] = _median(
                 rounds, lambda: _seconds(partial(service, "update", f"--env-add=RELEASE={time.time()}", "web"))
             )
-        figures["crash_to_serving"] = _median(rounds, partial(_crash_to_serving, engine, running))
+        engine.docker("service", "rm", "web")
+        engine.docker("network", "create", "--driver=overlay", "shop")
+        create("--network=shop", "--endpoint-mode=dnsrr", IMAGE)  # a virtual IP would need IPVS
+        figures["crash_to_serving"] = _median(rounds, partial(_crash_to_serving, engine))
         engine.docker("swarm", "leave", "--force")
         return figures
 
@@ -163,11 +174,14 @@ def _downtime(rounds: int, host: Host, release: Callable[[], None]) -> Figures:
     return {"downtime_1": _median(rounds, gap)}
 
 
-def _crash_to_serving(engine: PrivateDockerd, running: Callable[[], set[str]]) -> float:
-    """Kill the oldest replica, and return the time until its replacement is running, from which on it gets traffic."""
-    before, began = running(), time.monotonic()
-    engine.docker("kill", engine.docker("ps", "--quiet").split()[-1])
-    wait_until(lambda: running() - before, 120, "the task was not replaced")
+def _crash_to_serving(engine: PrivateDockerd) -> float:
+    """Kill the oldest replica, and return the time until a client in another one gets a response from its replacement."""
+    wait_until(lambda: len(engine.docker("ps", "--quiet").split()) == SIZES[0], 60, "earlier tasks are still running")
+    client, *_, oldest = engine.docker("ps", "--quiet").split()
+    engine.docker("exec", client, "sh", "-c", f": > /ids; {CLIENT}", str(SIZES[0]))
+    began = time.monotonic()
+    engine.docker("kill", oldest)
+    engine.docker("exec", client, "sh", "-c", CLIENT, str(SIZES[0] + 1))
     return time.monotonic() - began
 
 
