@@ -218,6 +218,7 @@ class SourceDeployer:
             prune=part.prune,
             author=snapshot.author,
             subject=snapshot.subject,
+            fetch_ns=snapshot.fetch_ns,
             places=tuple(self._places(snapshot, changed)),
             left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,

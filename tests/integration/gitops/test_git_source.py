@@ -443,3 +443,9 @@ def test_incremental_listing_of_a_git_commit_has_the_same_files_as_its_full_list
         return [after["d/e"] is before["d/e"] for before, after in itertools.pairwise(trees)]
 
     assert asyncio.run(main()) == [True, True, True, True, False, False]
+
+
+def test_commit_keeps_the_duration_of_its_fetch_through_later_polls(repository: Repository) -> None:
+    repository.commit({"shop.yaml": a_stack_file()})
+    first, second = poll_after_steps(a_source(repository), lambda: None)
+    assert first.fetch_ns == second.fetch_ns > 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import msgspec
 
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
@@ -9,6 +11,7 @@ from stackd.api.control.service import APPLY, HISTORY, STATUS, ApplyRequest, His
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Position, Problem
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.values import SYSTEM, SkippedCommit
 from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
@@ -151,3 +154,20 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
 
 async def history_of(manager: LiveManager, limit: int = 0) -> tuple[RevisionView, ...]:
     return (await manager.calls.call(HISTORY, HistoryRequest(limit=limit, passed=True), ANN)).items
+
+
+def test_phases_of_a_commit_begin_with_its_fetch() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("one", shop="img:v1")
+        earlier = repository.commit
+        await repository.push("two", shop="img:v2")
+        repository.commit = dataclasses.replace(earlier, label="three", fetch_ns=2 * SECOND)
+        await repository.poll()
+        await manager.until(repository.converged)
+        first, *others = history(manager.view)[0].phases
+        assert (first.name, first.seconds) == ("fetch", 2)
+        assert others
+
+    play(story)
