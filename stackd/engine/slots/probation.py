@@ -7,7 +7,7 @@ A program that crashes at startup is briefly running too, so the running state a
 from __future__ import annotations
 
 from stackd.base.time import MILLISECOND, Duration, Instant, after
-from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.health_checks import skips_monitor
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slots import Slot, is_live
 from stackd.engine.state.model import Service, Task
@@ -24,7 +24,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     """Return the time until which the old task of a slot keeps running beside its running replacement `task`. Return 0 if that
     time has passed, or if `task` isn't a start-first replacement.
 
-    A task without a health check must run for the `monitor` period. One with a health check has already passed a probe, and
+    A task must run for the `monitor` period. One that `skips_monitor` has already passed a probe, and
     only waits out EARLY_FAILURE_WINDOW.
     """
     if not task.replaces or len(slot.live) < 2 or not is_live(task) or not _runs(view, task):
@@ -32,7 +32,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     if not any(other.id != task.id and (_runs(view, other) or other.id == task.replaces) for other in slot.live):
         return Instant(0)
     period = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
-    if is_checked(view, task):
+    if skips_monitor(view, task):
         period = min(period, EARLY_FAILURE_WINDOW)
     end = after(view.status_of(task.id).running_at, period)
     return end if end > view.now else Instant(0)

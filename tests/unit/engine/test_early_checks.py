@@ -135,3 +135,13 @@ def test_start_first_waits_once_for_an_early_crash_and_then_for_the_whole_delay(
     cluster.settle()
     _, second, third = (cluster.view.status_of(task.id).running_at for task in cluster.live())
     assert 0.5 <= (third - second) / SECOND - delay < 0.8
+
+
+@pytest.mark.parametrize("features", [(LEVEL_7_SPECS,), ()])
+def test_old_task_outlasts_the_monitor_period_of_an_unproven_image_that_has_its_own_check(features):
+    wanted = replicas(3, order=UpdateOrder.START_FIRST)
+    cluster = on_docker(a_spec("v1"), wanted, features, CheckedImages)
+    cluster.run(a_spec("v2"), wanted)
+    cluster.until(lambda: "v2" in cluster.images())
+    cluster.rounds(40)
+    assert cluster.images() == ["v1", "v2", "v1", "v1"]
