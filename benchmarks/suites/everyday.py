@@ -88,15 +88,18 @@ def measure_swarm(rounds: int) -> Figures:
             command = ["docker", "-H", engine.url, "service", verb, "--quiet", "--no-resolve-image", *arguments]
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
+        def update(option: str) -> float:
+            # Swarm marks an update as completed just as its command returns, which would put the next one "out of sequence".
+            wait_until(lambda: '"updating"' not in engine.docker("service", "inspect", "web"), 60, "the update did not end")
+            return _seconds(partial(service, "update", option, "web"))
+
         check = ("--health-cmd", CHECK, "--health-interval=10s", "--health-start-period=1m")
         create = partial(service, "create", "--name=web", "--init", f"--replicas={SIZES[0]}", *check)
         create("--update-order=start-first", IMAGE)
         figures = {}
         for size in SIZES:
-            service("update", f"--replicas={size}", "web")
-            figures[f"release_{size}"] = _median(
-                rounds, lambda: _seconds(partial(service, "update", f"--env-add=RELEASE={time.time()}", "web"))
-            )
+            update(f"--replicas={size}")
+            figures[f"release_{size}"] = _median(rounds, lambda: update(f"--env-add=RELEASE={time.time()}"))
         engine.docker("service", "rm", "web")
         engine.docker("network", "create", "--driver=overlay", "shop")
         create("--network=shop", "--endpoint-mode=dnsrr", IMAGE)  # a virtual IP would need IPVS
