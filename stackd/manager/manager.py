@@ -32,6 +32,7 @@ from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.deploy.data_rollback import DataRollbackRunner
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, ProbeHost
+from stackd.manager.dispatcher.image_prefetch import ImagePrefetcher
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.images.retention import ImageRetention
@@ -149,6 +150,7 @@ class Manager:
             MissingVolumeRestorer(writer, backups).controller,
             AutoRestorer(writer, backups).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
+            ImagePrefetcher(writer, self._session).controller,
             ImageRetention(writer, self._retain_images).controller,
             *((self.usage.controller,) if polls_usage else ()),
             *controllers,

@@ -33,6 +33,7 @@ from stackd.engine.state.values import Attachment, NodeCondition, NodeDescriptio
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FakeVolume, FencedSlot
+from stackd.spec.stack import ContainerSpec
 
 _GONE = ExitStatus(code=137, error="the container no longer exists")
 
@@ -57,7 +58,10 @@ class FakeController:
         return AdoptedTask(handle=_handle(container), running=container.running, exit=_exit(container))
 
     async def prepare(self) -> TaskHandle:
-        await self._delay(self._behaviour.pull_seconds, 0.02, 0.5)
+        seconds = self._behaviour.pull_seconds
+        if seconds and (pulled_at := self._host.prefetched.get(self._context.spec.container.image)):
+            seconds = max(0.0, pulled_at - asyncio.get_running_loop().time())
+        await self._delay(seconds, 0.02, 0.5)
         if self._behaviour.missing or not self._host.registry_up:
             image = self._context.spec.container.image
             raise TaskFault("fake.image.missing", f"No such image: {image}")
@@ -211,7 +215,7 @@ class FakeExecutor:
         self._clock = clock
         self.networks = FakeNetworks()
         self.volumes = FakeVolumes(host)
-        self.images = FakeImages()
+        self.images = FakeImages(host)
         self.data_directories: tuple[str, ...] = ()
         self.migration = None
 
@@ -294,12 +298,17 @@ class FakeVolumes:
 
 
 class FakeImages:
-    """An `ImageBackend` that already has every image."""
+    """An `ImageBackend` that remembers only the images that it has pulled ahead."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: FakeHost) -> None:
+        self._host = host
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
         self.collector = None
+
+    async def prefetch(self, spec: ContainerSpec) -> None:
+        now, seconds = asyncio.get_running_loop().time(), self._host.behaviour_of(spec.image).pull_seconds or 0.0
+        await asyncio.sleep(self._host.prefetched.setdefault(spec.image, now + seconds) - now)
 
     async def load_pushed(self, image: PushedImage) -> None:
         pass

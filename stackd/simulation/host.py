@@ -210,6 +210,8 @@ class FakeHost:
         self.states = MemoryTaskStates()
         self.starts: Counter[TaskId] = Counter()
         self.registry_up = True
+        self.prefetched: dict[str, float] = {}
+        """The time at which the pull of each image that was asked for ahead ends."""
         self.watchers: list[Callable[[FakeHost, Container], None]] = []
         self.exit_watchers: list[Callable[[FakeHost, Container], None]] = []
         self.behaviour_of: Callable[[str], ImageBehaviour] = behaviour_of

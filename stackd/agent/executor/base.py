@@ -303,6 +303,10 @@ class ImageBackend(Protocol):
         """Return the garbage collector of this node's images, or None if the node runs tasks without storing images."""
         ...
 
+    async def prefetch(self, spec: ContainerSpec, /) -> None:
+        """Pull an image that the node lacks. A task that needs it meanwhile joins the pull. Raises StackdError or OSError."""
+        ...
+
     async def load_pushed(self, image: PushedImage, /) -> None:
         """Import an image that a user uploaded directly to the cluster into the local image store, before any task needs it.
         Raises StackdError.

@@ -10,16 +10,20 @@ from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.api.agent.messages import (
     NETWORK_STATUS,
+    PREFETCH,
     SWARM_STEP,
     USAGE,
     NetworkReport,
     NetworkStatusRequest,
+    PrefetchRequest,
+    PrefetchResponse,
     SwarmMigrationRequest,
     SwarmMigrationResponse,
 )
 from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
 from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.base.errors import StackdError
+from stackd.spec.stack import ContainerSpec
 
 
 class QueryHandlers:
@@ -43,6 +47,14 @@ class QueryHandlers:
     @NETWORK_STATUS.handler
     async def network_status(self, _request: NetworkStatusRequest) -> NetworkReport:
         return NetworkReport(networks=await self._executor.networks.observe())
+
+    @PREFETCH.handler
+    async def prefetch(self, request: PrefetchRequest) -> PrefetchResponse:
+        try:
+            await self._executor.images.prefetch(ContainerSpec(image=request.image, platform=request.platform))
+        except (StackdError, OSError) as error:
+            return PrefetchResponse(error=str(error))
+        return PrefetchResponse()
 
     @SWARM_STEP.handler
     async def swarm_step(self, request: SwarmMigrationRequest) -> SwarmMigrationResponse:

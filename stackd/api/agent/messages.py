@@ -26,7 +26,7 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -435,6 +435,18 @@ class RetainedImages(Record, tag="retained-images"):
     names: tuple[str, ...]
 
 
+class PrefetchRequest(QueryRequest, tag="pull-image"):
+    """Request to pull an image that a task will soon need, unless the node has it."""
+
+    image: str
+    platform: str = ""
+
+
+class PrefetchResponse(QueryResponse, tag="image-pulled"):
+    error: str = ""
+
+
+PREFETCH = Query(PrefetchRequest, PrefetchResponse, features=(LEVEL_7_SPECS,))
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))
 NETWORK_STATUS = Query(NetworkStatusRequest, NetworkReport, features=(LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE))
 SWARM_STEP = Query(SwarmMigrationRequest, SwarmMigrationResponse, features=(SWARM_MIGRATION_FEATURE,))

@@ -139,6 +139,22 @@ def test_concurrent_tasks_share_one_pull_of_a_missing_image(bench: DockerHarness
     run(scenario)
 
 
+def test_image_that_was_pulled_ahead_is_not_pulled_again(bench: DockerHarness, registry: Registry, run: Run) -> None:
+    context = a_context(image=f"{registry.address}/shop:1@{registry.digest}")
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            await executor.images.prefetch(context.spec.container)
+            served = registry.manifests_served
+            await executor.images.prefetch(context.spec.container)
+            await executor.controller(context).prepare()
+            assert registry.manifests_served == served > 0
+            with pytest.raises(TaskFault):
+                await executor.images.prefetch(a_context(image=f"{registry.address}/shop@sha256:{'0' * 64}").spec.container)
+
+    run(scenario)
+
+
 def test_task_pulls_its_pinned_digest_or_falls_back_to_the_local_tag(
     bench: DockerHarness, registry: Registry, run: Run
 ) -> None:

@@ -65,6 +65,11 @@ class DockerImages:
         elif is_due:
             await self._pulls.pull(spec)
 
+    async def prefetch(self, spec: ContainerSpec) -> None:
+        with translate_errors("agent.docker.image"):
+            if not await asyncio.wrap_future(self._engine.image_id(spec.image)):
+                await self._pulls.pull(spec)
+
     async def load_pushed(self, image: PushedImage) -> None:
         """Load the latest version of an image that a user uploaded directly to the cluster into Docker, unless it is already
         there. Raises StackdError.

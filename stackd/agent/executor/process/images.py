@@ -75,6 +75,10 @@ class ProcessImages:
             return image
         return await asyncio.to_thread(self.store.find, container.image)
 
+    async def prefetch(self, container: ContainerSpec) -> None:
+        if not await asyncio.to_thread(image_support_error, self._state_dir):
+            await self.get(container)
+
     async def load_pushed(self, pushed: PushedImage) -> None:
         """Import an image that a user uploaded directly to the cluster before any task needs it, if this node can run images.
         Raises StackdError.
