@@ -56,6 +56,8 @@ class ImageView(Message, frozen=True, kw_only=True):
     used_by: tuple[str, ...] = ()
     used_at: str | None = None
     ended: tuple[str, ...] = ()
+    from_cluster: bool = False
+    """True for the node's copy of an image that was pushed to the cluster."""
 
 
 class Images(Message, frozen=True, kw_only=True):

@@ -48,12 +48,18 @@ class _DockerManifestEntry(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 def load(
-    store: ImageStore, file: BinaryIO, platform: Platform, name: str, on_progress: ProgressCallback, *, persistent: bool = True
+    store: ImageStore,
+    file: BinaryIO,
+    platform: Platform,
+    name: str,
+    on_progress: ProgressCallback,
+    *,
+    from_cluster: bool = False,
 ) -> tuple[Image, ...]:
     """Add the images in a `docker save` or OCI tar archive to this node's image store, and return them.
 
-    `name`, if given, overrides the name in the archive. `persistent` marks the images as impossible to fetch again, which
-    protects them from pruning. Raises StackdError with image.archive.bad or image.archive.nameless, and the errors of
+    `name`, if given, overrides the name in the archive. Unless they are `from_cluster`, the images can't be fetched again,
+    which protects them from pruning. Raises StackdError with image.archive.bad or image.archive.nameless, and the errors of
     `resolve_image` and `ImageStore.add`.
     """
     with (
@@ -61,9 +67,9 @@ def load(
         open_archive(file, scratch) as archive,
     ):
         offers = tuple(archive.images(platform, name))
+        origin = {"is_loaded": not from_cluster, "from_cluster": from_cluster}
         return tuple(
-            store.add(replace(offer, image=msgspec.structs.replace(offer.image, is_loaded=persistent)), on_progress)
-            for offer in offers
+            store.add(replace(offer, image=msgspec.structs.replace(offer.image, **origin)), on_progress) for offer in offers
         )
 
 

@@ -130,6 +130,8 @@ class Image(Record):
     layers: tuple[str, ...] = ()
     settings: ImageSettings = ImageSettings()
     is_loaded: bool = False
+    from_cluster: bool = False
+    """True for the node's copy of an image that was pushed to the cluster."""
 
 
 def parse_json(data: bytes, kind: type[T], what: str) -> T:

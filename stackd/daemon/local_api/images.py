@@ -195,6 +195,7 @@ def _view(kept: StoredImage) -> ImageView:
         platform=kept.image.platform,
         size_bytes=kept.size_bytes,
         loaded=kept.image.is_loaded,
+        from_cluster=kept.image.from_cluster,
         used_by=kept.used_by,
         ended=kept.exited_tasks,
         used_at=rfc3339(Instant(round(kept.used_at * SECOND))),

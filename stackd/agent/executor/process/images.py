@@ -104,7 +104,7 @@ class ProcessImages:
 
         here, name = parse_platform("", os.uname().machine), pushed.name if pushed.renamed else ""
         with open(archive, "rb") as file:
-            load(self.store, file, here, name, lambda text: log.info("loading %s", text), persistent=False)
+            load(self.store, file, here, name, lambda text: log.info("loading %s", text), from_cluster=True)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
         """Protect an image from pruning for as long as the task's state `directory` exists. Raises TaskFault if the image was

@@ -13,10 +13,12 @@ from typing import BinaryIO
 import click
 
 from stackd.api.content import PIECE_BYTES, SEND_CONTENT, SendContentRequest
-from stackd.api.local_images import SAVE_IMAGE, SaveImageRequest
+from stackd.api.local_images import LIST_IMAGES, SAVE_IMAGE, SaveImageRequest
+from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.images.reference import normalize_image_name
 
 _PROGRESS_STEPS = 10
 """Number of progress messages printed during an upload."""
@@ -35,13 +37,31 @@ _TRY_DOCKER_CODES = (
 @contextmanager
 def export_image(invocation: Invocation, image: str) -> Iterator[BinaryIO]:
     """Yield a temporary tar archive of `image`, exported from the local stackd daemon's image store or else with `docker save`.
-    Raises StackdError.
+
+    The node's copy of an earlier push comes last, because it would hide a new build in Docker. Raises StackdError.
     """
     with tempfile.TemporaryFile() as file:
-        if not (invocation.is_local and _try_export_from_daemon(invocation, image, file)):
+        if invocation.is_local and _is_copy_of_earlier_push(invocation, image):
+            try:
+                export_from_docker(invocation, image, file)
+            except NotFound:
+                click.echo(f"warning: cannot read {image} from Docker; pushing this node's copy of the earlier push", err=True)
+                export_from_daemon(invocation, image, file)
+        elif not (invocation.is_local and _try_export_from_daemon(invocation, image, file)):
             export_from_docker(invocation, image, file)
         file.seek(0)
         yield file
+
+
+def _is_copy_of_earlier_push(invocation: Invocation, image: str) -> bool:
+    try:
+        with invocation.local_daemon() as daemon:
+            stored = daemon.call(LIST_IMAGES, Empty()).items
+    except StackdError as error:
+        if error.code not in _TRY_DOCKER_CODES:
+            raise
+        return False
+    return any(one.from_cluster and one.name == normalize_image_name(image) for one in stored)
 
 
 def export_from_daemon(invocation: Invocation, image: str, file: BinaryIO) -> None:

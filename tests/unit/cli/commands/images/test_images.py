@@ -16,6 +16,7 @@ from stackd.api.local_images import (
     LOAD_IMAGE,
     PRUNE_IMAGES,
     REMOVE_IMAGE,
+    SAVE_IMAGE,
     ImageProgress,
     Images,
     ImageView,
@@ -98,3 +99,28 @@ def test_image_push_resumes_a_partial_upload_in_chunks(stackd: CliRunner, tmp_pa
     assert arrived == data
     assert stackd.control.requests[-1] == PushImagesRequest(content=hashlib.sha256(data).hexdigest())
     assert stackd("image", "push").code == 64
+
+
+@pytest.mark.parametrize(
+    ("from_cluster", "docker", "source"),
+    [(True, "printf docker", b"docker"), (True, "exit 1", b"node"), (False, "printf docker", b"node")],
+)
+def test_image_push_prefers_a_build_in_docker_only_to_the_copy_of_an_earlier_push(
+    stackd, tmp_path, from_cluster, docker, source
+):
+    def save(request):
+        Path(request.file).write_bytes(b"node")
+        return []
+
+    (tmp_path / "docker").write_text(f"#!/bin/sh\n{docker}\n")
+    (tmp_path / "docker").chmod(0o755)
+    stackd.environment["PATH"] = str(tmp_path)
+    stackd.control.handlers |= {
+        LIST_IMAGES: lambda _: Images(items=(msgspec.structs.replace(WEB, from_cluster=from_cluster),)),
+        SAVE_IMAGE: save,
+        SEND_CONTENT: lambda piece: ContentArrived(arrived_bytes=piece.size_bytes),
+        PUSH_IMAGES: lambda _: PushedImages(items=()),
+    }
+    done = stackd("image", "push", WEB.name)
+    assert stackd.control.requests[-1].content == hashlib.sha256(source).hexdigest()
+    assert ("warning" in done.err) == (docker == "exit 1")
