@@ -63,7 +63,7 @@ def _image_hint() -> str:
     epilog=example(
         "stackd run shop_report",
         "stackd run -it shop_web ./manage.py shell",
-        "stackd run -i shop_db psql -h db < dump.sql",
+        "stackd run -i shop_web ./manage.py dbshell < dump.sql",
         "stackd run --stop shop_report",
     ),
 )
