@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import time
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -109,7 +110,8 @@ class Reader:
         return sorted(task.image.partition("@")[0].rpartition("/")[2] for task in self.manager.running_tasks(service))
 
     def until(self, probe, what):
-        return self.cluster.eventually(probe, what, PATIENCE_SECONDS)
+        """Wait for a condition, with a pause between attempts, because most probes start programs."""
+        return self.cluster.eventually(lambda: probe() or time.sleep(0.25), what, PATIENCE_SECONDS)
 
     def problem(self, kind):
         """Wait for a problem of a kind, and return it."""

@@ -1,0 +1,70 @@
+from contextlib import ExitStack
+
+import pytest
+
+from tests.manual.pages import Page
+from tests.manual.reader import IDLE, reader_of
+from tests.manual.surroundings import builder, clone, one_service, push, registry
+from tests.support.fakes.oidc_issuer import oidc_issuer
+
+PAGE = Page("guides/ci.md")
+WEB = "registry.example.com/shop/web"
+
+
+@PAGE.followed("Commit a new image", "Log in with OIDC", "Wait for a git source")
+@pytest.mark.needs("git")
+def test_a_job_logs_in_with_oidc_and_commits_a_new_tag(tmp_path):
+    with reader_of(tmp_path, environment={}) as user, ExitStack() as stack:
+        issuer = user.manager.host_of.call(lambda: stack.enter_context(oidc_issuer()))
+        for tag in ("1", "2"):
+            user.image(f"{WEB}:{tag}")
+        clone(user)
+        user.words |= {"https://token.actions.githubusercontent.com": issuer.url, "sync staging": "sync ops"}
+        user.follow(PAGE["Log in with OIDC"])
+        assert "PRIVATE KEY" not in user.type("cat ci/deploy.json")
+        user.write("ops/shop/stack.yaml", one_service(f"{WEB}:1"))
+        push(user)
+        user.type("stackd source add ops --git ~/git/ops.git")
+
+        variables = " ".join(f"{name}='{value}'" for name, value in issuer.actions_variables.items())
+        user.type(f"git clone -q ~/git/ops.git ~/job; cd ~/job; export TAG=2 {variables} {PAGE.quoted('STACKD_CONTEXT=')}")
+        user.type(PAGE.quoted("stackd validate --git"))
+        issuer.job["event_name"] = "pull_request"
+        assert "login.refused" in user.follow(PAGE["Wait for a git source"], code=3)
+        issuer.job["event_name"] = "push"
+        user.follow(PAGE["Wait for a git source"])
+        assert user.images("shop_web") == ["web:1"]
+        user.follow(PAGE["Commit a new image"])
+        assert user.images("shop_web") == ["web:2"]
+
+
+@PAGE.followed("Use a stored token", "Plan a pull request", "Deploy a preview", "Deploy with apply")
+@pytest.mark.needs("git", "docker", "registry")
+def test_a_job_with_a_token_builds_deploys_plans_and_previews(tmp_path):
+    def build(script):
+        user.write("ops/Dockerfile", f"FROM busybox\nCMD {script}\n")
+        user.commit()
+        user.follow(PAGE["Deploy with apply", 1], 0, 1, 2)
+        return user.type("echo -n web:$TAG")
+
+    with reader_of(tmp_path, environment={}) as user, builder(user), registry(user, "127.0.0.1:5000"):
+        clone(user)
+        user.words["registry.example.com"] = "127.0.0.1:5000"
+        user.type(f"STACKD_CONTEXT=$({PAGE['Use a stored token'].command()}); export STACKD_CONTEXT NUMBER=7")
+        user.write("ops/shop.yaml", PAGE["Deploy with apply"])
+        working = build(IDLE)
+        user.follow(PAGE["Deploy with apply", 1], 3)
+
+        user.write("ops/shop/stack.yaml", PAGE["Deploy with apply"].text + "    environment: {KEY: confidential}\n")
+        user.follow(PAGE["Plan a pull request"])
+        plan = user.type("cat plan.md")
+        assert ("KEY" in plan, "confidential" in plan) == (True, False)
+        route = {"x-stackd": {"route": "pr-$NUMBER.preview.example.com:8000"}}
+        user.write("ops/shop/stack.preview.yaml", {"services": {"web": route}})
+        assert "://pr-7.preview.example.com" in user.follow(PAGE["Deploy a preview"])
+        user.type(PAGE.quoted("stackd stack rm --yes"))
+        user.until(lambda: set(user.manager.services()) == {"shop_web"}, "the preview is removed")
+
+        build("exit 1")
+        user.follow(PAGE["Deploy with apply", 1], 3, code=6)
+        user.until(lambda: user.images("shop_web") == [working], "the release is reverted")

@@ -1,0 +1,77 @@
+import pytest
+
+from tests.manual.pages import Page
+from tests.manual.reader import reader_of, serving
+from tests.manual.surroundings import admin_tools, builder, certificate, one_service, registry, service, task_ids
+from tests.support.servers.docker_registry import USER
+
+PAGE = Page("guides/images-and-registries.md")
+
+
+def write_dockerfile(user, text):
+    user.write("app/Dockerfile", f"FROM busybox AS production\nCMD {serving(text)}\n")
+
+
+def build_of(user, name):
+    return user.type(f"stackd exec {name} cat /tmp/www/index.html").strip()
+
+
+@PAGE.followed("Update to a newer image", "Pin an image", "Private registries", "Mirrors and plain HTTP")
+@pytest.mark.needs("docker", "registry")
+def test_images_come_from_three_kinds_of_registry_and_a_pinned_one_stays(tmp_path):
+    def publish(text):
+        write_dockerfile(user, text)
+        for name in ("library/nginx:1.27", "library/postgres:15"):
+            user.type(f"docker build -qt 127.0.0.1:5000/{name} app; docker push -q 127.0.0.1:5000/{name}")
+
+    variables = {"DOCKER_CONFIG": f"{tmp_path}/etc", "SSL_CERT_FILE": f"{tmp_path}/chain.pem", "STACKD_RESOLVE_IMAGE": ""}
+    with reader_of(tmp_path, environment=variables) as user, builder(user):
+        pair = certificate(user, "mirror.example.com", "registry.example.com", "registry.lan")
+        user.words["registry.example.com"] = "registry.example.com:8443"
+        user.write("etc/daemon.json", PAGE["Mirrors and plain HTTP"])
+        user.type("export STACKD_RESOLVE_IMAGE=")
+        with registry(user, ":5000"), registry(user, ":443", pair), registry(user, ":8443", pair, private=True):
+            publish("old")
+            user.write("password", USER.partition(":")[2])
+            login = {"-u ann": f"-u ann {PAGE.quoted('< password')}"}
+            assert "ann" in user.follow(PAGE["Private registries"], words=login).splitlines()[-1]
+            stack = PAGE["Pin an image"].yaml
+            for name, place in (("web", ""), ("lan", "registry.lan:5000/library/"), ("own", "registry.example.com/library/")):
+                stack["services"][name] = service(f"{place}nginx:1.27")
+            user.write("shop.yaml", stack)
+            user.type("stackd apply -f shop.yaml")
+
+            publish("new")
+            for name in ("db", "lan", "own"):
+                stack["services"][name]["environment"] = {"CHANGED": "1"}
+            user.write("shop.yaml", stack)
+            user.type("stackd apply -f shop.yaml")
+            assert [build_of(user, name) for name in ("db", "web", "lan", "own")] == ["old", "old", "new", "new"]
+            user.follow(PAGE["Update to a newer image"])
+            assert build_of(user, "web") == "new"
+
+
+@PAGE.followed("Images without a registry", "Build images")
+@pytest.mark.needs("docker")
+def test_images_are_built_and_pushed_to_the_cluster(tmp_path):
+    with reader_of(tmp_path, environment={}) as user, builder(user):
+        admin_tools(user)
+        write_dockerfile(user, "first")
+        user.type("cd app; stackd user add ann --role deployer | stackd context add shop -")
+        assert "shop/web" in user.follow(PAGE["Images without a registry"]).splitlines()[-1]
+        user.write("shop.yaml", one_service("shop/web:1.4"))
+        user.type("stackd apply -f ~/shop.yaml")
+        for text, block, number in (("again", 0, 1), ("by context", 1, 0), ("by ssh", 1, 1)):
+            write_dockerfile(user, text)
+            user.follow(PAGE["Images without a registry"], 0)
+            user.follow(PAGE["Images without a registry", block], number)
+            user.type(PAGE.quoted("stackd service update --force"))
+            assert build_of(user, "web") == text
+
+        write_dockerfile(user, "built")
+        user.write("app/compose.yaml", PAGE["Build images"])
+        user.follow(PAGE["Build images", 1])
+        assert user.get("127.0.0.1:8080") == "built"
+        before = task_ids(user, "shop_web")
+        user.follow(PAGE["Build images", 1])
+        assert task_ids(user, "shop_web") == before
