@@ -49,14 +49,18 @@ def merge_stacks(base: StackDocument, upper: StackDocument, *, as_compose: bool 
 
 
 def with_defaults(stack: StackDocument) -> StackDocument:
-    """Apply the top-level `x-stackd` settings as defaults to every service."""
-    if stack.extension == Extension():
+    """Apply the top-level `x-stackd` settings as defaults to every service. `rehearse` is one setting for the whole stack: its
+    own, or else that of an included file, which has passed it to its services.
+    """
+    included = (service.extension.rehearse for service in stack.services.values())
+    rehearse = stack.extension.rehearse or next(filter(None, included), None)
+    if (extension := replace(stack.extension, rehearse=rehearse)) == Extension():
         return stack
     services = {
-        name: replace(service, extension=merge_records(stack.extension, service.extension, {}))
+        name: replace(service, extension=replace(merge_records(extension, service.extension, {}), rehearse=rehearse))
         for name, service in stack.services.items()
     }
-    return replace(stack, services=services)
+    return replace(stack, services=services, extension=extension)
 
 
 def merge_services(base: ServiceDocument, upper: ServiceDocument, *, as_compose: bool = False) -> ServiceDocument:
