@@ -11,9 +11,10 @@ import asyncio
 import logging
 import os
 import shutil
+import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, nullcontext
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -54,10 +55,18 @@ class ReportProgress(Protocol):
     def __call__(self, step: str, *, stops: bool = False) -> None: ...
 
 
+class Restored(NamedTuple):
+    """The size of a restored snapshot. With `kept`, it replaced existing content, which is now in the volume `into`."""
+
+    size_bytes: int
+    kept: bool
+
+
 class _Download(NamedTuple):
     """A snapshot that was restored ahead for the requests with this token."""
 
     token: str
+    size_bytes: int
     is_exchanged: bool = False
 
 
@@ -174,11 +183,11 @@ class VolumeBackupRunner:
             text = truncate_middle(" ".join(output.decode(errors="replace").split()), OUTPUT_CHARACTERS)
             raise StackdError("backup.before.failed", f"the pre-backup command exited with code {code}: {text}")
 
-    async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> bool:
-        """Restore a snapshot. Return True if it replaced existing content, which is then kept in the volume `order.into`."""
+    async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> Restored:
+        """Restore a snapshot into a new volume, and exchange that with `order.over`, if any."""
         with self._exclusive(order.into), self._exclusive(order.over) if order.over else nullcontext():
             if (download := self._downloads.get(order.into)) is not None and download.token == order.token:
-                return await self._use_download(download, order, report)
+                return Restored(download.size_bytes, await self._use_download(download, order, report))
             await self._check_target(order.into)
             holds_data = False
 
@@ -192,15 +201,16 @@ class VolumeBackupRunner:
                 folder.with_name(_STAGING).mkdir(exist_ok=True)
                 report("restoring the snapshot")
                 await _restore_into(restic, order.snapshot, folder)
+                size = await asyncio.to_thread(_size_of_files, folder)
                 if order.over:
                     await self._exchange(order.over, folder, report, keep)
                 else:
                     keep()
-                    self._downloads.update({order.into: _Download(order.token)} if order.token else {})
+                    self._downloads.update({order.into: _Download(order.token, size)} if order.token else {})
             finally:
                 if not holds_data:
                     await self._volumes.remove_volume(order.into)
-            return holds_data and bool(order.over)
+            return Restored(size, holds_data and bool(order.over))
 
     async def _use_download(self, download: _Download, order: Restore, report: ReportProgress) -> bool:
         if order.over and not download.is_exchanged:
@@ -282,6 +292,17 @@ async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
     folder.rmdir()
     found[0].rename(folder)
     staging.rmdir()
+
+
+def _size_of_files(folder: Path) -> int:
+    """Add up the regular files in a tree, as restic does for a backup. It lists no sizes of snapshots before 0.17."""
+    total = 0
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with suppress(OSError):  # a figure for display must not fail a restore
+                info = Path(parent, name).lstat()
+                total += info.st_size if stat.S_ISREG(info.st_mode) else 0
+    return total
 
 
 def _exchange(present: Path, fresh: Path, on_moved: Callable[[], None]) -> None:

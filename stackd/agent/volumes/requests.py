@@ -16,6 +16,7 @@ from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.volumes import (
     BackUp,
+    BackupResult,
     ExpireSnapshots,
     ListSnapshots,
     OpenRepository,
@@ -27,7 +28,7 @@ from stackd.api.rpc.stream import Stream
 from stackd.backup.restic import Restic
 from stackd.backup.snapshots import Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 
 log = logging.getLogger(__name__)
 
@@ -101,9 +102,9 @@ class VolumeRequestHandler:
                         number=number, is_over=True, made=await self._backups.back_up(restic, work, report_progress)
                     )
                 case Restore():
-                    return VolumeReport(
-                        number=number, is_over=True, kept=await self._backups.restore(restic, work, report_progress)
-                    )
+                    size, kept = await self._backups.restore(restic, work, report_progress)
+                    made = BackupResult(snapshot=work.snapshot, size_bytes=size, added_bytes=0, held_ns=Duration(0))
+                    return VolumeReport(number=number, is_over=True, made=made, kept=kept)
                 case ListSnapshots():
                     return VolumeReport(number=number, is_over=True, snapshots=await _list_snapshots(restic, work))
                 case ExpireSnapshots():

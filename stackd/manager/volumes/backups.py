@@ -292,7 +292,7 @@ class VolumeBackups:
         is_listed = bool(operation.over)
         if is_listed:
             await self._command(started)
-        kept = ""
+        kept, backup = "", record.backup
         try:
             async with aclosing(operations.run(repository, operation)) as reports:
                 async for report in reports:
@@ -300,6 +300,8 @@ class VolumeBackups:
                         await self._command(started)
                         is_listed = True
                     kept = operation.into if report.kept else ""
+                    if report.made is not None:  # an older node doesn't measure what it restores
+                        backup = msgspec.structs.replace(backup, size_bytes=report.made.size_bytes)
                     yield report
         except StackdError as error:
             if is_listed and error.code.startswith(_CLEAN_FAILURES):
@@ -307,7 +309,7 @@ class VolumeBackups:
             elif error.code == _NAME_TAKEN and operation.over in created:
                 await self._command(msgspec.structs.replace(started, stage="failed", created=(operation.over,)))
             raise
-        await self._command(msgspec.structs.replace(record, created=created, kept=kept))
+        await self._command(msgspec.structs.replace(record, created=created, kept=kept, backup=backup))
 
     async def _move_affinity(self, name: str, node_id: NodeId, principal: Principal) -> None:
         """Make the scheduler place the tasks that use a restored volume on the node that now has the data."""

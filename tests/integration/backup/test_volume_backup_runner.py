@@ -182,7 +182,8 @@ def test_backup_pauses_tasks_only_if_the_volume_changed_and_restore_is_atomic(tm
         with pytest.raises(StackdError):
             await node.keeper.restore(restic, Restore(snapshot="nothing", into="before", over="data"), ignore_progress)
         assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
-        assert await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before", over="data"), ignore_progress)
+        order = Restore(snapshot=first.snapshot, into="before", over="data")
+        assert await node.keeper.restore(restic, order, ignore_progress) == (first.size_bytes, True)
         assert ((folder / "table").read_text(), node.stopped) == ("one", 1)
         assert (tmp_path / "volumes/before/_data/table").read_text() == "two"
         with pytest.raises(StackdError) as there:

@@ -51,7 +51,7 @@ function backupCells(subject, backup) {
       labelled(backup.error ? 'bad' : hasProblem ? 'warn' : backup.at ? 'ok' : 'idle', ago(backup.at)),
       backup.error && h('p.muted', {}, 'Failed ', ago(backup.failed_at), ': ', backup.error),
     ],
-    backup.at ? bytes(backup.size_bytes) : '',
+    backup.size_bytes ? bytes(backup.size_bytes) : '', // 0 also stands for a size that wasn't recorded
     backup.target,
   ];
 }

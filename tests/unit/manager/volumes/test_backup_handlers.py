@@ -101,7 +101,8 @@ class Node:
             case Restore():
                 self.restoring()
                 self.works.on_message(VolumeReport(number=request.number, step="waits", stops=True))
-                report = msgspec.structs.replace(report, kept=True)
+                made = BackupResult(snapshot=request.work.snapshot, size_bytes=45, added_bytes=0, held_ns=Duration(0))
+                report = msgspec.structs.replace(report, kept=True, made=made)
         self.works.on_message(report)
 
 
@@ -187,6 +188,15 @@ def test_volume_restore_uses_the_latest_complete_snapshot_and_stops_the_service(
         with pytest.raises(StackdError) as unknown:
             [one async for one in manager.calls.stream(RESTORE_VOLUME, request, ANN)]
         assert unknown.value.code == "backup.snapshot.unknown"
+
+    beside(story)
+
+
+def test_restore_records_the_size_of_its_snapshot() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        async for _ in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN):
+            pass
+        assert manager.view.copies_of("shop_data")[0].backup.size_bytes == 45
 
     beside(story)
 
