@@ -20,6 +20,7 @@ from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
+from stackd.engine.admit.precondition import Precondition, StalePlan
 from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait, WaitReason
 from stackd.gitops.broken_stacks import skipped_error, without_stacks
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
@@ -99,6 +100,7 @@ class Deployer(Protocol):
         *,
         adopt: bool = False,
         abandoned: Collection[str] = (),
+        precondition: Precondition | None = None,
     ) -> DeployResult:
         """Atomically deploy the stacks in `snapshot` and remove those in `prune`, except for changes that must wait for
         approval or for an allowed time of day.
@@ -217,15 +219,23 @@ class SourceRunner:
         return min((wait.until for wait in self._waits if wait.until), default=None)
 
     async def sync_now(
-        self, *, approve_prune: bool = False, adopt: bool = False, force: bool = True, abandoned: Collection[str] = ()
+        self,
+        *,
+        approve_prune: bool = False,
+        adopt: bool = False,
+        force: bool = True,
+        abandoned: Collection[str] = (),
+        precondition: Precondition | None = None,
     ) -> None:
         """Read the git repository or directory and deploy its stacks now. With `force`, deploy even if the files are unchanged,
         which reverts manual changes.
 
         Raises the error that is also reported in the sync status, or Unavailable if the GitOps source was reconfigured
-        meanwhile.
+        meanwhile, or StalePlan if `precondition` doesn't hold.
         """
-        poll = asyncio.ensure_future(self._poll(force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned))
+        poll = asyncio.ensure_future(
+            self._poll(force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned, precondition=precondition)
+        )
         self._requested_polls.add(poll)
         try:
             await asyncio.wait((poll,))
@@ -238,7 +248,13 @@ class SourceRunner:
             raise error
 
     async def _poll(
-        self, *, force: bool = False, approve_prune: bool = False, adopt: bool = False, abandoned: Collection[str] = ()
+        self,
+        *,
+        force: bool = False,
+        approve_prune: bool = False,
+        adopt: bool = False,
+        abandoned: Collection[str] = (),
+        precondition: Precondition | None = None,
     ) -> StackdError | None:
         async with self._poll_lock:
             decision, error, snapshot = SyncDecision(deploy=False), None, None
@@ -246,6 +262,8 @@ class SourceRunner:
                 snapshot = await self._provider.snapshot()
                 if force and snapshot.without_grace is not None:  # a user asks for the files as they are
                     snapshot = snapshot.without_grace()
+                if precondition is not None and precondition.commit != snapshot.label:
+                    return StalePlan()
                 self._seen = snapshot.label
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
@@ -254,9 +272,17 @@ class SourceRunner:
                     approve_prune, adopt, abandoned = self._granted
                 self._granted = approve_prune, adopt, abandoned
                 decision = await self._propose(
-                    snapshot, force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned
+                    snapshot,
+                    force=force,
+                    approve_prune=approve_prune,
+                    adopt=adopt,
+                    abandoned=abandoned,
+                    precondition=precondition,
                 )
                 error = skipped_error(self._broken) if self._broken else None
+            except StalePlan as stale:  # not a fault of the commit, so it isn't reported
+                self._granted = (False, False, ())
+                return stale
             except StackdError as exc:
                 error = exc
             except Exception as exc:  # a bug in one source must not stop other sources or the daemon
@@ -289,7 +315,14 @@ class SourceRunner:
         )
 
     async def _propose(
-        self, snapshot: SourceSnapshot, *, force: bool, approve_prune: bool, adopt: bool, abandoned: Collection[str]
+        self,
+        snapshot: SourceSnapshot,
+        *,
+        force: bool,
+        approve_prune: bool,
+        adopt: bool,
+        abandoned: Collection[str],
+        precondition: Precondition | None,
     ) -> SyncDecision:
         if snapshot.problems:
             if self._waits:  # the waiting changes will no longer be deployed
@@ -317,7 +350,7 @@ class SourceRunner:
         )
         if decision.deploy and (force or has_changes):
             reply, self._waits = await self._deployer.deploy(
-                self.name, snapshot, decision.prune, now, adopt=adopt, abandoned=abandoned
+                self.name, snapshot, decision.prune, now, adopt=adopt, abandoned=abandoned, precondition=precondition
             )
             is_waiting = isinstance(reply, Rejected) and reply.code in DEFERRAL_CODES
             self._waiting = snapshot.label if is_waiting and self._waits else ""
@@ -415,7 +448,14 @@ class SourceRunners:
         return {name: runner.polled_at for name, runner in self._runners.items() if runner.polled_at}
 
     async def sync_now(
-        self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True, abandoned: Collection[str] = ()
+        self,
+        source: str,
+        *,
+        approve_prune: bool,
+        adopt: bool = False,
+        force: bool = True,
+        abandoned: Collection[str] = (),
+        precondition: Precondition | None = None,
     ) -> None:
         """Poll the GitOps source named `source` and deploy its stacks now. "" selects all sources.
 
@@ -427,7 +467,9 @@ class SourceRunners:
         errors: list[StackdError] = []
         for runner in [self._runners[source]] if source else list(self._runners.values()):
             try:
-                await runner.sync_now(approve_prune=approve_prune, adopt=adopt, force=force, abandoned=abandoned)
+                await runner.sync_now(
+                    approve_prune=approve_prune, adopt=adopt, force=force, abandoned=abandoned, precondition=precondition
+                )
             except StackdError as error:
                 errors.append(error)
         if errors:

@@ -1,4 +1,4 @@
-"""The actions available in the dashboard. Each maps to an RPC that the CLI also uses."""
+"""The actions available in the dashboard. The leader plans each one, and runs it only as planned."""
 
 from __future__ import annotations
 
@@ -8,25 +8,26 @@ from typing import Any
 import msgspec
 
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
+from stackd.api.control.plans import PLAN_SOURCE, CommandPlan, PlanSourceRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
-from stackd.api.control.runs import START_RUN, RunRequest
 from stackd.api.control.service import (
     PAUSE,
     ROLLBACK,
     SCALE,
-    SET_STOPPED,
     SYNC,
     UPDATE,
     NameRequest,
     PauseRequest,
     ScaleRequest,
-    SetStoppedRequest,
     SyncRequest,
     UpdateRequest,
 )
 from stackd.api.control.sources import APPROVE_SOURCE, RESUME_SOURCE, ApproveSourceRequest, ResumeSourceRequest
 from stackd.api.rpc.method import Unary
+from stackd.base.errors import Refused
 from stackd.engine.state.values import Availability
+from stackd.web.cluster_client import ClusterClient
 
 
 class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,18 +42,12 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     node: str = ""
     value: int = 0
     plan: str = ""
-    """The digest of the plan that the user has seen, or "" to act without one. A rollback's starts with the ID of the latest
-    deployment and a colon, so that the manager can check that too.
-    """
+    """The digest of the plan that the user has seen."""
 
 
-def _set_stopped(params: ActionParams, *, stopped: bool) -> SetStoppedRequest:
-    if params.stack:
-        return SetStoppedRequest(stopped=stopped, stacks=(params.stack,))
-    return SetStoppedRequest(stopped=stopped, services=(params.service,))
+ACTIONS = frozenset({"approve", *Action})
 
-
-ACTIONS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
+_DIRECT_CALLS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
     "sync": lambda params: (SYNC, SyncRequest(source=params.source)),
     "prune": lambda params: (SYNC, SyncRequest(source=params.source, approve_prune=True)),
     "approve": lambda params: (
@@ -62,17 +57,45 @@ ACTIONS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
     "follow": lambda params: (RESUME_SOURCE, ResumeSourceRequest(name=params.source)),
     "revision": lambda params: (
         ROLLBACK_REVISION,
-        RollbackRevisionRequest(revision=params.commit, source=params.source, latest=params.plan.rpartition(":")[0]),
+        RollbackRevisionRequest(revision=params.commit, source=params.source),
     ),
     "rollback": lambda params: (ROLLBACK, NameRequest(name=params.service, override=True)),
     "restart": lambda params: (UPDATE, UpdateRequest(name=params.service, force=True, override=True)),
-    "run": lambda params: (START_RUN, RunRequest(name=params.service)),
-    "stop": lambda params: (SET_STOPPED, _set_stopped(params, stopped=True)),
-    "start": lambda params: (SET_STOPPED, _set_stopped(params, stopped=False)),
     "scale": lambda params: (SCALE, ScaleRequest(name=params.service, replicas=params.value, override=True)),
     "pause": lambda params: (PAUSE, PauseRequest(name=params.service)),
     "resume": lambda params: (PAUSE, PauseRequest(name=params.service, resume=True)),
     "drain": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.DRAIN)),
     "activate": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.ACTIVE)),
 }
-"""For each dashboard action name, a function that builds the RPC method and request."""
+"""The CLI's call for each action that may come without a plan, which managers of release 1.0 can't make."""
+
+
+async def plan_action(cluster: ClusterClient, action: str, params: ActionParams) -> CommandPlan:
+    """Ask the cluster what one of `ACTIONS` would do. Raises StackdError, also if the action would be refused."""
+    if action != "approve":
+        return await cluster.call(PLAN_ACTION, _request(action, params))
+    plan = await cluster.call(PLAN_SOURCE, PlanSourceRequest(source=params.source, commit=params.commit))
+    if plan.refused:
+        raise Refused("plan.refused", plan.refused, hint=plan.refused_hint or None)
+    about = (f"{plan.commit.subject} ({plan.commit.author})", "") if plan.commit and plan.commit.subject else ()
+    return CommandPlan(lines=(*about, *(plan.outline or ("No changes.",))), digest=plan.digest)
+
+
+def action_call(action: str, params: ActionParams) -> tuple[Unary[Any, Any], Any]:
+    """Return the method and the request that run an action. The CLI's call for an approval takes a plan itself."""
+    if action == "approve" or (action in _DIRECT_CALLS and not params.plan and not params.stack):
+        return _DIRECT_CALLS[action](params)
+    return RUN_ACTION, _request(action, params)
+
+
+def _request(action: str, params: ActionParams) -> ActionRequest:
+    return ActionRequest(
+        action=Action(action),
+        service=params.service,
+        stack=params.stack,
+        source=params.source,
+        revision=params.commit,
+        node=params.node,
+        replicas=params.value,
+        plan=params.plan,
+    )

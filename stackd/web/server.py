@@ -17,12 +17,11 @@ from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import StackdError
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import serve_tcp
-from stackd.web.action_plans import plan_action
-from stackd.web.actions import ACTIONS, ActionParams
+from stackd.web.actions import ACTIONS, ActionParams, action_call, plan_action
 from stackd.web.cluster_client import Connect, ThreadedClusterClient
 from stackd.web.compression import compress_response
 from stackd.web.logs import follow_logs
@@ -186,7 +185,7 @@ class DashboardApp:
 
     async def _run_action(self, request: Request, home: str, action: str) -> Response:
         session = self._signin.authenticate_change(request.head, home)
-        return await _as_json(_run_as_planned(session, action, await _action_params(request, action)))
+        return await _call_as_json(session, *action_call(action, await _action_params(request, action)))
 
 
 async def _action_params(request: Request, action: str) -> ActionParams:
@@ -196,16 +195,6 @@ async def _action_params(request: Request, action: str) -> ActionParams:
         return msgspec.json.decode(await request.body(BODY_BYTES), type=ActionParams)
     except msgspec.MsgspecError as exc:
         raise HttpError(400, f"invalid request body: {exc}") from None
-
-
-async def _run_as_planned(session: BrowserSession, action: str, params: ActionParams) -> object:
-    """Run an action unless its plan has changed. The manager checks an approval's plan itself."""
-    if params.plan and action != "approve" and (await plan_action(session.cluster, action, params)).digest != params.plan:
-        raise Refused("plan.stale", "nothing was done, because the effect has changed", hint="review the new plan")
-    result = await session.cluster.call(*ACTIONS[action](params))
-    if action == "follow":  # the next poll might find another commit than the planned one
-        await session.cluster.call(*ACTIONS["sync"](params))
-    return result
 
 
 async def _current_user(session: BrowserSession) -> dict[str, str]:

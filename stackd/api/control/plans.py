@@ -1,13 +1,10 @@
-"""Control service methods that predict the effect of a commit, a command or the loss of a node. They change nothing."""
+"""Control service methods that predict the effect of a commit or the loss of a node. They change nothing."""
 
 from __future__ import annotations
 
-import enum
-
 from stackd.api.rpc.method import Message, Unary, methods_in
-from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import PlanView, View
-from stackd.engine.state.values import Availability, UserRole
+from stackd.engine.state.values import UserRole
 from stackd.spec.stack import StackSpec
 
 PLAN_SECONDS = 360.0
@@ -59,33 +56,6 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     resumes: bool = False
 
 
-class ServiceCommand(enum.StrEnum):
-    SCALE = "scale"
-    RESTART = "restart"
-    ROLLBACK = "rollback"
-    PAUSE = "pause"
-    RESUME = "resume"
-    RUN = "run"
-    STOP = "stop"
-    START = "start"
-
-
-class PlanServiceCommandRequest(Message, frozen=True, kw_only=True):
-    """Request to predict a manual command for the service `name`, as with `--override`. `replicas` is for scaling. A stop or a
-    start can name a whole `stack` instead.
-    """
-
-    name: str
-    command: ServiceCommand
-    replicas: int = 0
-    stack: str = ""
-
-
-class PlanAvailabilityRequest(Message, frozen=True, kw_only=True):
-    node: str
-    availability: Availability
-
-
 class CommandPlan(View, frozen=True, kw_only=True):
     """The predicted effect of a command, in words. `digest` changes when that effect does."""
 
@@ -129,15 +99,7 @@ class NodeLossView(View, frozen=True, kw_only=True):
     left_behind: tuple[str, ...] = ()
 
 
-_STACK_OR_SERVICE = Scope(
-    lambda request: Targets(stacks=(request.stack,)) if request.stack else Targets(services=(request.name,))
-)
-
 PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
 PLAN_NODE_LOSS = Unary("Control.PlanNodeLoss", PlanNodeLossRequest, NodeLossView, needs=UserRole.VIEWER)
-PLAN_SERVICE_COMMAND = Unary(
-    "Control.PlanServiceCommand", PlanServiceCommandRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=_STACK_OR_SERVICE
-)
-PLAN_AVAILABILITY = Unary("Control.PlanAvailability", PlanAvailabilityRequest, CommandPlan)
 
 PLAN_METHODS = methods_in(globals())

@@ -6,6 +6,7 @@ from typing import Any, cast
 
 import msgspec
 
+from stackd.api.control.actions import ACTION_METHODS
 from stackd.api.control.backups import BACKUP_METHODS
 from stackd.api.control.cluster_file import CLUSTER_FILE_METHODS
 from stackd.api.control.commits import COMMIT_METHODS
@@ -531,6 +532,7 @@ METHODS = (
     *SOURCE_METHODS,
     *REVISION_METHODS,
     *PLAN_METHODS,
+    *ACTION_METHODS,
     *CLUSTER_FILE_METHODS,
     *ENVIRONMENT_KEY_METHODS,
     *COMMIT_METHODS,

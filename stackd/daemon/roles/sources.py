@@ -19,6 +19,7 @@ from stackd.content.store import ContentStore
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
@@ -214,7 +215,14 @@ class SourceController:
             changed.cancel()
 
     async def sync_now(
-        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+        self,
+        source: str,
+        *,
+        approve_prune: bool,
+        adopt: bool,
+        insist: bool,
+        abandoned: tuple[str, ...] = (),
+        precondition: Precondition | None = None,
     ) -> None:
         """Check the git repository or directory `source` for changes now, and deploy them. Raises Refused("source.suspended")
         if a user has paused it, or the errors of `SourceRunners.sync_now`.
@@ -231,7 +239,12 @@ class SourceController:
             await self._reconcile_pollers(self._writer)
             try:
                 return await self._sources.sync_now(
-                    source, approve_prune=approve_prune, adopt=adopt, force=insist, abandoned=abandoned
+                    source,
+                    approve_prune=approve_prune,
+                    adopt=adopt,
+                    force=insist,
+                    abandoned=abandoned,
+                    precondition=precondition,
                 )
             except Unavailable as error:  # a cluster file that changes the allowlist restarts its own poller
                 if error.code != "source.changing" or not may_repeat:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 from stackd.api.rpc.router import handlers_of
+from stackd.manager.control.actions import ActionHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.docker_api import DockerApiHandlers
 from stackd.manager.control.exec import ExecHandlers
@@ -92,6 +93,7 @@ class Control(DaemonHandlers):
         status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
         execs = ExecHandlers(view, execute, session_of)
         revisions = RevisionHandlers(writer, have_contents)
+        plans = PlanHandlers(writer, planner, off_loop)
         self.handlers = handlers_of(
             self,
             status,
@@ -106,8 +108,9 @@ class Control(DaemonHandlers):
             RehearsalHandlers(writer),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
-            SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.check_digest),
-            PlanHandlers(writer, planner, off_loop),
+            SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.approve_as_planned),
+            plans,
+            ActionHandlers(writer, plans, planner, sources, revisions),
             RebuildHandlers(writer, sealer, planner, off_loop),
             CommitHandlers(writer, planner),
             RegistryHandlers(view, execute, sealer),

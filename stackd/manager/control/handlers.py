@@ -13,6 +13,7 @@ from stackd.api.views import CallerView
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import RemoveStack
+from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.store import View
 from stackd.manager.core.writer import Writer
 
@@ -21,12 +22,19 @@ class SourceControl(Protocol):
     """Interface through which RPC handlers control this manager's polling of git and directory sources."""
 
     async def sync_now(
-        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+        self,
+        source: str,
+        *,
+        approve_prune: bool,
+        adopt: bool,
+        insist: bool,
+        abandoned: tuple[str, ...] = (),
+        precondition: Precondition | None = None,
     ) -> None:
         """Poll a git or directory source ("" for all) and submit its stacks. With `insist`, submit them even if they are
         unchanged. The volumes in `abandoned` may be replaced with empty ones.
 
-        Raises NotFound, or the source's own error.
+        Raises NotFound, StalePlan if `precondition` doesn't hold, or the source's own error.
         """
         ...
 

@@ -15,6 +15,7 @@ from itertools import accumulate
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import OBSERVATIONS, DeployRevision, Input, Reply
+from stackd.engine.admit.precondition import Precondition
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
@@ -49,6 +50,7 @@ class Submission:
 
     inputs: tuple[Input, ...]
     future: asyncio.Future[tuple[Reply, ...]] | None = None
+    precondition: Precondition | None = None
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -102,13 +104,13 @@ class Inbox:
 
     def take_batch(self) -> list[Submission]:
         """Dequeue the requests for the next Raft log entry: as many as the count and size limits allow, and at least one if any
-        is queued.
+        is queued. One with a precondition is alone, so that no other input acts between its check and its effect.
         """
         batch: list[Submission] = []
         size = 0
         while self._waiting and len(batch) < BATCH_LIMIT:
             size += self._waiting[0].size
-            if batch and size > BATCH_BYTES:
+            if batch and (size > BATCH_BYTES or batch[0].precondition or self._waiting[0].precondition):
                 break
             batch.append(self._waiting.popleft())
         return batch

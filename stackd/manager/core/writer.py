@@ -20,6 +20,7 @@ from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.base.ids import Entropy
 from stackd.base.time import Instant, SteadyClock
 from stackd.engine.admit.inputs import FullPass, Input, Rejected, Reply, ReportClock, Wake
+from stackd.engine.admit.precondition import Precondition, StalePlan
 from stackd.engine.state.faults import FAULT
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import NetworkStatus
@@ -174,9 +175,9 @@ class Writer:
         for reply in await self.submit_all(inputs):
             accepted(reply)
 
-    async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
+    async def submit_all(self, inputs: Sequence[Input], precondition: Precondition | None = None) -> tuple[Reply, ...]:
         """Submit several commands or status reports as one ordered batch, and return their replies once the resulting state
-        changes are durable and applied.
+        changes are durable and applied. Raises StalePlan if `precondition` doesn't hold when their turn comes.
         """
         if not self._leading:
             await self._consensus.read_barrier()  # may raise a more specific storage error
@@ -185,7 +186,7 @@ class Writer:
             raise Unavailable("manager.overloaded", "the manager is overloaded", hint="try again in a moment")
         future: asyncio.Future[tuple[Reply, ...]] = asyncio.get_running_loop().create_future()
         try:
-            submission = Submission(tuple(inputs), future)
+            submission = Submission(tuple(inputs), future, precondition)
         except Exception as error:  # an input that cannot be encoded
             raise self._request_fault(error) from error
         self._inbox.put(submission)
@@ -303,6 +304,9 @@ class Writer:
         """
         inputs = [one for pending in batch for one in pending.inputs]
         try:
+            if not self._holds(batch[0].precondition, inputs):
+                fail(batch, StalePlan())
+                return
             decision = self._decision_on(inputs, now)
             await self._commit(decision, term)
         except StackdError as error:
@@ -317,6 +321,12 @@ class Writer:
         if decision.rest is not None:
             self._inbox.put(Submission((decision.rest,)))
         _send_replies(batch, decision.replies)
+
+    def _holds(self, precondition: Precondition | None, inputs: Sequence[Input]) -> bool:
+        try:
+            return precondition is None or precondition.holds(self.view, inputs)
+        except Exception as exc:
+            raise self._request_fault(exc) from exc
 
     def _decision_on(self, inputs: Sequence[Input], now: Instant) -> Decision:
         """Compute the state changes and replies for a batch of commands and reports. An unexpected exception is converted to a

@@ -4,44 +4,57 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from stackd.api.control.plans import CommandPlan
 from stackd.base.records import encode
 from stackd.engine.admit.commands.stops import affected_services
-from stackd.engine.admit.inputs import Input, Rejected, UpdateNode
+from stackd.engine.admit.inputs import Input, UpdateNode
 from stackd.engine.admit.stop_inputs import SetStopped
-from stackd.engine.forecast import RUNNING, STOPPED, Forecast, forecast
+from stackd.engine.forecast import RUNNING, STOPPED, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
+from stackd.manager.core.reply import accepted
 from stackd.spec.changes import changed_fields, summarize_change
 
 
-def plan_command(copy: Store, command: Input, name: str, abandoned: Callable[[], bool] = lambda: False) -> CommandPlan:
-    """Return the effect of a command for the service `name`, or for a node. `copy` is modified.
+def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[], bool]) -> CommandPlan:
+    """Return the effect of commands for services or a node, or raise their refusal. `copy` is modified.
 
-    The digest covers which services are affected, their versions, and whether they converge. It leaves out the numbers of
-    tasks, which change all the time during a rollout.
+    The digest covers the affected services, their versions and changes, downtime, and whether they converge. It covers the
+    numbers of tasks only for a node, because they change all the time during a rollout.
     """
     before = copy.freeze().view
-    result = forecast(copy, (command,), before.now, abandoned=abandoned)
-    if isinstance(reply := result.replies[0], Rejected):
-        return CommandPlan(lines=(f"refused: {reply.message}",), digest=reply.code)
+    result = forecast(copy, commands, before.now, abandoned=abandoned)
+    for reply in result.replies:
+        accepted(reply)
+    affected = {row.name: row for command in commands for row in _affected(before, result.view, command)}
+    counts = Counter((moment.service_id, moment.action) for moment in result.moments)
     lines: list[str] = []
     effect: list[object] = []
-    for old in _affected(before, result.view, command, name):
+    for name, old in sorted(affected.items()):
         new = result.view.services.get(old.id) or old
-        health = service_health(result.view, new)
-        details = [*_changes(before, result.view, old.submitted, new.submitted), *_task_counts(result, new)]
+        health, started, stopped = service_health(result.view, new), counts[old.id, RUNNING], counts[old.id, STOPPED]
+        changes = list(_changes(before, result.view, old.submitted, new.submitted))
+        if started and stopped and not new.iteration and result.lowest.get(old.id) == 0:
+            changes.append("downtime: for a while no task runs")
+        details = changes + [f"tasks: {started} started, {stopped} stopped"] * bool(started or stopped)
         details += [] if health.converged else [f"afterwards: {health.message}"]
-        lines += [f"~ {old.name}", *(f"    {one}" for one in details)] if details else []
-        effect.append((old.id, old.submitted.spec_version, new.submitted.settings.replicas, health.converged))
-    return CommandPlan(lines=tuple(lines), digest=hashlib.sha256(encode(effect)).hexdigest())
+        lines += [f"~ {name}", *(f"    {one}" for one in details)] if details else []
+        moved = (started, stopped) if isinstance(commands[0], UpdateNode) else None
+        effect.append(
+            (old.id, old.submitted.spec_version, new.settings.replicas, old.iteration, changes, moved, health.converged)
+        )
+    return CommandPlan(lines=tuple(lines) or ("No task starts or stops.",), digest=effect_digest(commands, effect))
 
 
-def _affected(before: View, after: View, command: Input, name: str) -> list[Service]:
+def effect_digest(*effect: object) -> str:
+    return hashlib.sha256(encode(effect)).hexdigest()
+
+
+def _affected(before: View, after: View, command: Input) -> list[Service]:
     """Return the services that gain or lose tasks on a command's node, or its service and those that change with it."""
     if isinstance(command, UpdateNode):
         old, new = (
@@ -51,10 +64,10 @@ def _affected(before: View, after: View, command: Input, name: str) -> list[Serv
     elif isinstance(command, SetStopped):
         found = [one for one in affected_services(before, command) if (one.stop is not None) != command.stopped]
     else:
-        named = before.service_named(name)
+        named = before.service_named(getattr(command, "name", ""))
         pairs = ((row, after.services.get(row.id) or row) for row in (before.services_of_stack(named.stack) if named else ()))
         found = [row for row, later in pairs if row is named or row.submitted.spec != later.submitted.spec]
-    return sorted(found, key=lambda row: row.name)
+    return found
 
 
 def _changes(before: View, after: View, old: Service, new: Service) -> Iterator[str]:
@@ -66,11 +79,3 @@ def _changes(before: View, after: View, old: Service, new: Service) -> Iterator[
         yield "is started" if new.stop is None else "stays stopped until it is started"
     if new.override and not old.override:
         yield "the next commit or sync reverts this; to keep it, edit the stack file"
-
-
-def _task_counts(result: Forecast, service: Service) -> Iterator[str]:
-    counts = Counter(moment.action for moment in result.moments if moment.service_id == service.id)
-    if counts[RUNNING] or counts[STOPPED]:
-        yield f"tasks: {counts[RUNNING]} started, {counts[STOPPED]} stopped"
-    if counts[RUNNING] and counts[STOPPED] and not service.iteration and result.lowest.get(service.id) == 0:
-        yield "downtime: for a while no task runs"

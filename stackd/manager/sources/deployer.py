@@ -15,11 +15,13 @@ from stackd.base.time import Instant
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, StageContent, Violation
+from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.planned_writes import ConditionalWriter
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.compose_keys import refusal_of
 from stackd.manager.deploy.environments import deploy_environment
@@ -126,6 +128,7 @@ class SourceDeployer:
         *,
         adopt: bool = False,
         abandoned: Collection[str] = (),
+        precondition: Precondition | None = None,
     ) -> DeployResult:
         if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
@@ -139,7 +142,7 @@ class SourceDeployer:
             message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
             return DeployResult(Rejected(code="cluster.file.held", message=message, hint=hint))
         await self._replicate(self._new_contents(drafted.prepared))
-        reply = await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed)
+        reply = await deploy(ConditionalWriter(self._writer, precondition), drafted.prepared, drafted.command, drafted.changed)
         await self._tags.record(drafted.prepared.lookups)
         return DeployResult(reply, drafted.waits)
 

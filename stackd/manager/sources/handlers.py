@@ -69,7 +69,7 @@ def _sealing_label(source: str) -> BlobDigest:
 
 class SourceHandlers:
     """RPC handlers that manage the git repositories that the cluster deploys from. `views` returns their current status as the
-    API shows it, and `check_plan` is `SourcePlanner.check_digest`.
+    API shows it, and `approve_as_planned` is that of `SourcePlanner`.
     """
 
     def __init__(
@@ -78,9 +78,9 @@ class SourceHandlers:
         views: Callable[[], tuple[SourceView, ...]],
         execute: Callable[..., Awaitable[None]],
         sealer: BlobSealer,
-        check_plan: Callable[[str, str, str], Awaitable[None]],
+        approve_as_planned: Callable[[ApproveSource, str], Awaitable[None]],
     ) -> None:
-        self._check_plan = check_plan
+        self._approve_as_planned = approve_as_planned
         self._view = view
         self._views = views
         self._execute = execute
@@ -134,11 +134,8 @@ class SourceHandlers:
         pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
         if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
             _check_may_choose(view, source, request.commit)
-        if request.plan:
-            await self._check_plan(request.name, request.commit, request.plan)
-        await self._execute(
-            ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
-        )
+        approval = ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
+        await (self._approve_as_planned(approval, request.plan) if request.plan else self._execute(approval))
         return self._source_view(request.name)
 
     def _source(self, name: str) -> Source:

@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace as replace_fields
+from functools import partial
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -20,7 +21,8 @@ from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, Warning
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
-from stackd.engine.admit.inputs import Rejected, StageContent
+from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Rejected, StageContent
+from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
@@ -35,6 +37,7 @@ from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
 from stackd.gitops.sync import SyncDecision
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
@@ -101,6 +104,12 @@ class SourcePlanner:
 
         Raises StackdError if the commit can't be read or has errors, and Refused("source.stale") if it isn't `request.commit`.
         """
+        return (await self.plan_deployment(request, values=values, preview=preview))[0]
+
+    async def plan_deployment(
+        self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None
+    ) -> tuple[PlanView, DeployRevision | None]:
+        """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed."""
         source = self._writer.view.sources.get(request.source)
         if source is None:
             raise NotFound("source.not_found", f'there is no source "{request.source}"', hint="run `stackd source ls`")
@@ -115,7 +124,9 @@ class SourcePlanner:
             raise SpecErrors(snapshot.problems)
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
-            plan = await self._plan(source, snapshot, decision, values=values, is_trusted=values or request.checkout is None)
+            plan, command = await self._plan(
+                source, snapshot, decision, values=values, is_trusted=values or request.checkout is None
+            )
             if snapshot.stacks_of is not None and source.environment:
                 shared = overlaps(snapshot.settings.environments, snapshot.stacks_of, source.environment)
                 snapshot = replace_fields(snapshot, warnings=(*snapshot.warnings, *await self._off_loop(list, shared)))
@@ -128,7 +139,7 @@ class SourcePlanner:
         plan = (
             with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
         )
-        return replace(plan, outline=tuple(outline(plan)))
+        return replace(plan, outline=tuple(outline(plan))), command
 
     async def state_after(self, name: str, ref: str, stack: str) -> tuple[View, str]:
         """Return a copy of the state in which a source has deployed the merge of `ref`, and that commit. Raises StackdError if
@@ -166,6 +177,16 @@ class SourcePlanner:
         plan = replace(plan, cluster=tuple(map(_without_old_values, plan.cluster)))
         return replace(mask_variables(plan, (*deployed.variables.items(), *variables)), values_hidden=True)
 
+    async def approve_as_planned(self, approval: ApproveSource, digest: str) -> None:
+        """Store an approval, provided that the commit's plan has this digest at that moment."""
+
+        async def plan_again() -> Write:
+            writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=approval.name)))
+            await self.check_digest(approval.name, approval.commit, digest)
+            return partial(writer.execute, approval)
+
+        await write_as_planned(plan_again)
+
     async def check_digest(self, source: str, commit: str, digest: str) -> None:
         """Raise Refused("plan.stale") unless deploying `commit` now would make the same changes as the reviewed plan with this
         `digest`.
@@ -182,18 +203,18 @@ class SourcePlanner:
 
     async def _plan(
         self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool
-    ) -> PlanView:
+    ) -> tuple[PlanView, DeployRevision | None]:
         """Simulate the deployment of a commit. For untrusted stack files, only the image tags that are already deployed are
         looked up in registries.
         """
         writer = self._writer
         if not decision.deploy:
             digest = self._sign(source.name, decision.held)
-            return PlanView(base_version=base_version(writer.view), changes=False, services=(), prune=(), digest=digest)
+            return PlanView(base_version=base_version(writer.view), changes=False, services=(), prune=(), digest=digest), None
         drafted = await self._deployer.draft(source.name, snapshot, decision.prune, writer.view.now, new_images=is_trusted)
         if isinstance(drafted, DeployResult):
             assert isinstance(drafted.reply, Rejected)
-            return refused_plan(writer.view, drafted.reply, decision.prune)
+            return refused_plan(writer.view, drafted.reply, decision.prune), None
         deployed = deployed_manifests(writer.view, source.name)
         changed = [one for one in drafted.command.stacks if deployed.get(one.name) != one]
         entries = drafted.cluster.entries if drafted.cluster is not None else ()
@@ -226,7 +247,7 @@ class SourcePlanner:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
-        return replace(plan, deferred=tuple(deferred) if plan.changes else ())
+        return replace(plan, deferred=tuple(deferred) if plan.changes else ()), drafted.command
 
     def _sign(self, *effect: object) -> str:
         """Return a keyed hash of the changes in a deployment plan. It is keyed because viewers can see it, and the changes may

@@ -1,14 +1,18 @@
-"""Every action of the dashboard, by keyboard in Chromium, as each kind of user of a real daemon with a git source."""
+"""Every action of the dashboard, by keyboard in Chromium, as each kind of user, through a follower of a real cluster."""
 
 from __future__ import annotations
 
 import json
+import re
+import threading
 from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
 from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.rpc.method import Empty
+from stackd.engine.state.values import Role
 from stackd.web.actions import ACTIONS
 from tests.support.builders.sources import Repository
 from tests.support.clients.browser import Browser
@@ -20,7 +24,7 @@ pytestmark = [pytest.mark.needs("chromium", "root", "net", "git"), pytest.mark.l
 USERS = {"viewer": ("viewer",), "limited": ("deployer", "--stacks", "shop"), "admin": ("admin",)}
 FOR_LIMITED = {"scale", "restart", "rollback", "pause", "resume", "run", "stop", "start"}
 WEB = "stack/shop/shop_web"
-SEND = "import('./js/requests.js').then(requests => requests.post('do/%s', %s))"
+SEND = "import('./js/requests.js').then(requests => requests.post('%s', %s))"
 
 
 def stack_file(image, replicas=1, delay="0s"):
@@ -39,21 +43,35 @@ def stack_file(image, replicas=1, delay="0s"):
 """
 
 
-class Team:
-    """A node that deploys `shop` and `blog` from git, and a browser in which each of `USERS` is signed in."""
+class Chat(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.messages.append(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.send_response(204)
+        self.end_headers()
 
-    def __init__(self, node, home, cleanup):
+
+class Team:
+    """A leader that runs `shop` and `blog` from git, and a browser in which each of `USERS` is signed in at a follower."""
+
+    def __init__(self, cluster, home, cleanup):
+        node, follower = cluster.nodes
         self.node, self.repository, self.homes = node, Repository(home / "ops"), {}
         self.first = self.repository.commit({"shop.yaml": stack_file("app:1"), "blog.yaml": stack_file("app:1")})
-        self.cli("cluster", "init", "--listen-addr", node.address, "--advertise-addr", node.address)
+        node.options = (*node.options, "--ui-addr", f"{node.host_of.address}:8443")
+        cluster.start()
+        node.init()
+        follower.join(cluster.token(Role.MANAGER), node.join_address, availability="drain")
+        cluster.until_ready(managers=2)
         for release in range(1, 7):
             node.load_image(busybox_image(name=f"app:{release}"))
         self.cli("source", "add", "main", "--git", self.repository.path, "--interval", "1h")
-        self.browser = cleanup.enter_context(Browser(home / "browser", enter=node.host_of.enter))
+        self.browser = cleanup.enter_context(
+            Browser(home / "browser", enter=node.host_of.enter, more=("--ignore-certificate-errors",))
+        )
         node.where = node.host_of.enter
         for user, role in USERS.items():
             self.cli("cluster", "ca", "user", user, "--role", *role, "--out", home / user)
-            remote = ("--context", home / user, "--host", f"tcp://{node.address}")
+            remote = ("--context", home / user, "--host", f"tcp://{follower.address}")
             ui = cleanup.enter_context(node.cli_in_background("ui", "--no-browser", *remote))
             self.browser.open(ui.stdout.readline().split()[1], f"{user} ")
             self.homes[user] = self.browser.run("location.href")
@@ -61,6 +79,7 @@ class Team:
     def cli(self, *arguments):
         done = self.node.cli(*arguments)
         assert done.code == 0, done.err
+        return done.out
 
     def call(self, method, request=None):
         with self.node.client() as client:
@@ -75,25 +94,50 @@ class Team:
         self.browser.reset()
         self.browser.open(self.homes[user], "Stacks")
 
-    def act(self, view, button, preview, effect, typed=""):
-        """Confirm an action once its plan contains `preview`, and wait until `effect` is true of the service `shop_web`."""
-        browser, eventually = self.browser, self.node.eventually
+    def running(self):
+        return {task.id for task in self.node.running_tasks() if task.service == "shop_web"}
+
+    def plan(self, view, button, typed=""):
+        """Open the dialog of an action, and return its plan."""
+        browser = self.browser
         browser.visit(view, button)
+        browser.run("document.getElementById('main').focus()")
         browser.activate(button)
         if typed:
             browser.run("document.activeElement.select()")
             browser.write(typed)
-        assert preview in eventually(lambda: browser.run("document.querySelector('dialog pre')?.textContent"), "it has a plan")
+        shown = "document.querySelector('dialog .description :is(pre, .error-message)')?.textContent"
+        return self.node.eventually(lambda: browser.run(shown), f"{button} has a plan")
+
+    def confirm(self):
+        self.browser.press("Enter")
+        self.node.eventually(lambda: self.browser.run("!document.querySelector('dialog').open"), "the action is accepted")
+
+    def act(self, view, button, preview, effect, typed=""):
+        """Confirm an action whose plan contains `preview`. Wait until `effect` is true of the service `shop_web`, and as many
+        of its tasks have started and stopped as the plan said.
+        """
+        plan, before = self.plan(view, button, typed), self.running()
+        assert preview in plan
         assert not effect(self.node.services().get("shop_web"))
-        browser.press("Enter")
-        eventually(lambda: browser.run("!document.querySelector('dialog').open"), f"{button} is accepted")
+        self.confirm()
         self.node.until(lambda services: effect(services.get("shop_web")), f"{button} has done: {preview}")
+        for counts in re.findall(r"~ shop_web\n(?: .*\n)*? +tasks: (\d+) started, (\d+) stopped", plan):
+            planned = tuple(map(int, counts))
+            self.node.eventually(
+                lambda planned=planned: (len((now := self.running()) - before), len(before - now)) == planned, plan
+            )
+
+    def release(self, image):
+        commit = self.push({"shop.yaml": stack_file(image)})
+        self.node.converged("shop_web")
+        return commit
 
 
 @pytest.fixture(scope="module")
 def team(tmp_path_factory):
-    with cluster_of(1) as cluster, ExitStack() as cleanup:
-        yield Team(cluster.nodes[0], tmp_path_factory.mktemp("team"), cleanup)
+    with cluster_of(2, started=False) as cluster, ExitStack() as cleanup:
+        yield Team(cluster, tmp_path_factory.mktemp("team"), cleanup)
 
 
 @pytest.mark.parametrize(
@@ -103,8 +147,34 @@ def test_other_actions_are_refused(team, user, stack, allowed):
     team.become(user)
     params = {"service": f"{stack}_web", "source": "main", "commit": team.first, "node": "node1"}
     for action in sorted(ACTIONS.keys() - allowed):
-        for target in (params, {"stack": stack}) if action in ("stop", "start") else (params,):
-            assert team.browser.run(SEND % (action, json.dumps(target)))["code"] == "api.access.denied", action
+        for target in (params, {"stack": stack}) if action in ("restart", "stop", "start") else (params,):
+            for plan in ("", "digest"):
+                refusal = team.browser.run(SEND % (f"do/{action}", json.dumps(target | {"plan": plan})))
+                assert refusal["code"] == "api.access.denied", action
+
+
+def test_refused_action_says_why_and_cannot_be_confirmed(team):
+    team.become("limited")
+    assert "limited to the stacks shop" in team.plan("stack/shop", "Sync…")
+    assert team.browser.run("document.activeElement.ariaDisabled") == "true"
+    team.become("viewer")
+    for view, button in (("", "Sync now"), ("stack/shop", "Restart…"), (WEB, "Scale…"), ("nodes", "Drain…")):
+        team.browser.visit(view, button)
+        team.browser.activate(button)
+        assert "your role is viewer" in team.browser.run("document.activeElement.title")
+
+
+def test_changed_plan_is_shown_instead_of_being_run(team):
+    team.release("app:1")
+    team.become("admin")
+    team.repository.commit({"shop.yaml": stack_file("app:2")})
+    assert "app:2" in team.plan("", "Sync now")
+    team.repository.commit({"shop.yaml": stack_file("app:3")})
+    team.browser.press("Enter")
+    assert "nothing was done" in team.browser.wait_for("app:3")
+    assert team.node.services()["shop_web"].image == "app:1"
+    team.confirm()
+    assert team.node.services()["shop_web"].image == "app:3"
 
 
 @pytest.mark.parametrize("user", USERS)
@@ -118,12 +188,12 @@ def test_definition_hides_values_from_a_viewer(team, user):
 @pytest.mark.parametrize("user", ["limited", "admin"])
 def test_service_actions_do_what_their_plans_say(team, user):
     for image in ("app:1", "app:2"):
-        team.push({"shop.yaml": stack_file(image)})
-        team.node.converged("shop_web")
+        team.release(image)
     team.become(user)
     team.act(WEB, "Roll back…", "image: app:2 -> app:1", lambda web: web.image == "app:1" and web.converged)
-    (old,) = team.node.tasks("shop_web")
-    team.act(WEB, "Restart…", "1 started, 1 stopped", lambda web: web.converged and team.node.tasks(web.name)[0].id != old.id)
+    for view in (WEB, "stack/shop"):
+        old = team.running()
+        team.act(view, "Restart…", "1 started, 1 stopped", lambda web, old=old: web.converged and team.running() != old)
     team.act(WEB, "Scale…", "deploy.replicas: 1 -> 2", lambda web: web.running == 2, typed="2")
     for view in (WEB, "stack/shop"):
         team.act(view, "Stop…", "0 started, 2 stopped", lambda web: web.health == "stopped")
@@ -131,7 +201,7 @@ def test_service_actions_do_what_their_plans_say(team, user):
         team.act(view, "Start…", "2 started, 0 stopped", lambda web: web.running == 2)
     runs = team.node.services()["shop_report"].iteration
     team.act("stack/shop", "Run now…", "1 started", lambda _: team.node.services()["shop_report"].iteration == runs + 1)
-    team.push({"shop.yaml": stack_file("app:3", 2, delay="1m")})
+    team.push({"shop.yaml": stack_file("app:3", 2, delay="20s")})
     team.node.until(lambda services: services["shop_web"].rollout.done == 1, "the update is half done")
     team.act(WEB, "Pause", "paused", lambda web: web.rollout.state == "paused")
     team.act(WEB, "Resume", "1 started, 1 stopped", lambda web: web.rollout.state != "paused")
@@ -144,8 +214,7 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
     team.become("admin")
     earlier = team.repository.commit({"shop.yaml": stack_file("app:4")})
     team.act("", "Sync now", "app:4", runs("app:4"))
-    team.push({"shop.yaml": stack_file("app:5")})
-    team.node.converged("shop_web")
+    team.release("app:5")
     team.act(f"deployment/main/{earlier}", "Roll back to this…", "app:5 -> app:4", runs("app:4"))
     team.act("", "Resume source…", "app:5", runs("app:5"))
     team.act("nodes", "Drain…", "0 started, 1 stopped", lambda web: web.running == 0)
@@ -155,3 +224,27 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
     team.cli("source", "update", "main", "--approval", "manual")
     waiting = team.push({"shop.yaml": stack_file("app:6")})
     team.act(f"deployment/main/{waiting}", "Approve…", "Change the shop (Ann", lambda web: web and web.image == "app:6")
+
+
+def test_limited_deployer_syncs_a_source_that_has_only_their_stacks(team):
+    team.cli("source", "update", "main", "--approval", "automatic")
+    team.push({"shop.yaml": stack_file("app:1"), "blog.yaml": None})
+    team.repository.commit({"shop.yaml": stack_file("app:2")})
+    team.become("limited")
+    team.act("", "Sync now", "app:2", lambda web: web.image == "app:2" and web.converged)
+
+
+def test_link_in_a_notification_leads_to_the_log_of_the_failed_task(team, tmp_path):
+    with team.node.host_of.call(lambda: HTTPServer(("127.0.0.1", 0), Chat)) as chat, ExitStack() as cleanup:
+        chat.messages = []
+        threading.Thread(target=chat.serve_forever).start()
+        cleanup.callback(chat.shutdown)
+        (tmp_path / "url").write_text(f"http://127.0.0.1:{chat.server_port}/hook")
+        team.cli("secret", "create", "chat", tmp_path / "url")
+        crash = stack_file("app:1").replace('[sleep, "3600"]', '[sh, -c, "echo port $$((79 + 1)) is taken; exit 3"]')
+        commit = team.push({".stackd.yaml": "notify: [chat]", "shop.yaml": crash.replace("monitor: 100ms", "monitor: 10s")})
+        link = team.node.eventually(lambda: re.search(rf"https://\S+?{commit}", str(chat.messages)), "a message has a link")
+    team.browser.open(re.search(r"https://\S+", team.cli("ui", "invite", "viewer"))[0], "Stacks")
+    team.browser.reset()
+    shown = team.browser.open(link[0], "port 80 is taken")
+    assert all(text in shown for text in ("Change the shop", commit[:7], "Ann", "command", "Timeline", "Failed tasks"))

@@ -22,6 +22,7 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Input, RegisterNode, Reply, ReportTasks
+from stackd.engine.admit.precondition import Precondition
 from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
@@ -72,7 +73,14 @@ class MemorySources:
         self.polls: dict[str, Instant] = {}
 
     async def sync_now(
-        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+        self,
+        source: str,
+        *,
+        approve_prune: bool,
+        adopt: bool,
+        insist: bool,
+        abandoned: tuple[str, ...] = (),
+        precondition: Precondition | None = None,
     ) -> None:
         self.synced.append((source, approve_prune))
 

@@ -76,6 +76,7 @@ class MemoryCluster:
         *,
         adopt: bool = False,
         abandoned: object = (),
+        precondition: object = None,
     ) -> DeployResult:
         if self.refuse is not None:
             return DeployResult(self.refuse, self.waits)

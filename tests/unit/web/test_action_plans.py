@@ -1,77 +1,222 @@
-"""Tests that the plan of each dashboard action says what the action does, and goes stale with it."""
+"""Tests that the plan of each dashboard action says what the action does, and that the action runs only as planned."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.plans import PLAN_SOURCE
-from stackd.base.errors import StackdError
-from stackd.web.action_plans import plan_action
-from stackd.web.actions import ACTIONS, ActionParams
-from tests.support.builders.live_manager import ANN, play
+from stackd.api.rpc.router import RpcRouter
+from stackd.base.errors import Refused
+from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, SuspendSource
+from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
+from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values import SYSTEM
+from stackd.manager.control.build import Control
+from stackd.manager.control.handlers import ManagerIdentity
+from stackd.web.actions import ACTIONS, ActionParams, action_call, plan_action
+from tests.support.builders.live_manager import ANN, NODE, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 
-PARAMS = ActionParams(service="shop_web", source="main", node="host1", value=3)
+JOB = "  report: {image: 'app:1', deploy: {mode: replicated-job}, x-stackd: {run: {schedule: by-hand}}}\n"
+SLOW = "deploy: {replicas: 2, update_config: {delay: 1h}}"
+PLANS = {
+    "scale": "tasks: 2 started, 0 stopped",
+    "restart": "downtime",
+    "rollback": "image: app:2 -> app:1",
+    "pause": "paused",
+    "resume": "1 started, 1 stopped",
+    "run": "1 started",
+    "stop": "tasks: 0 started, 1 stopped",
+    "start": "tasks: 1 started, 0 stopped",
+    "sync": "app:3",
+    "prune": "- remove stack shop",
+    "follow": "app:2",
+    "approve": "app:3",
+    "revision": "~ shop_web image: app:2 -> app:1",
+    "drain": "tasks: 0 started, 1 stopped",
+    "activate": "tasks: 1 started, 0 stopped",
+}
 
 
-async def two_releases(manager):
-    """Return a source that has deployed two releases, and a client of its cluster."""
-    source = await PlannedSource(manager).add()
-    for image in ("app:1", "app:2"):
-        await source.push({"shop.yaml": app(image)})
+class Dashboard:
+    """The dashboard's calls to a manager with the source `main`."""
 
-    def call(method, request):
-        return source.planner.plan(request, values=True) if method is PLAN_SOURCE else manager.calls.call(method, request, ANN)
+    def __init__(self, manager):
+        self.manager, self.source, self.caller = manager, PlannedSource(manager), ANN
+        self.params = ActionParams(service="shop_web", source="main", node="host1", value=3)
+        sources = SimpleNamespace(sync_now=lambda _name, insist, **options: self.source.sync(**options), last_polls=dict)
+        identity = ManagerIdentity(node_id=NODE, version="1", data_dir="", pid=1)
+        unused = dict.fromkeys(("session_of", "node_idle", "stop"))
+        control = Control(
+            identity=identity,
+            writer=manager.writer,
+            sealer=manager.key,
+            sources=sources,
+            off_loop=at_once,
+            planner=self.source.planner,
+            **unused,
+        )
+        self._router = RpcRouter(control.handlers)
 
-    return source, SimpleNamespace(call=call)
+    def call(self, method, request):
+        return self._router.call(method, request, self.caller)
+
+    def plan(self, action):
+        return plan_action(self, action, self.params)
+
+    async def run(self, action, plan=None):
+        plan = plan or await self.plan(action)
+        await self.call(*action_call(action, replace(self.params, plan=plan.digest)))
+
+    async def ready_for(self, action):
+        """Deploy two releases, and bring the cluster into a state in which the action has an effect."""
+        source = await self.source.add()
+        for image in ("app:1", "app:2"):
+            source.commit({"shop.yaml": app(image, SLOW * (action in ("pause", "resume"))) + JOB})
+            await source.sync()
+            await asyncio.sleep(20)
+        if opposite := {"resume": "pause", "start": "stop", "follow": "revision", "activate": "drain"}.get(action):
+            await self.run(opposite)
+            await asyncio.sleep(20)
+        if action in ("sync", "approve", "prune"):
+            source.commit({"shop.yaml": None if action == "prune" else app("app:3"), "README.md": "ops"})
+        if action == "approve":
+            await source.add(needs_approval=True)
+            await source.sync()
+            self.params = replace(self.params, commit=(await source.snapshot()).label)
+        if action == "run":
+            self.params = replace(self.params, service="shop_report")
+        return self
+
+    def before_write(self, change, *, skip=0):
+        """Call `change` once, after the last plan and just before a conditional write enters the writer's queue."""
+        writer, seen = self.manager.writer, []
+        submit_all = writer.submit_all
+
+        async def late(inputs, precondition=None):
+            seen.extend([inputs] if precondition else [])
+            if len(seen) > skip:
+                writer.submit_all = submit_all
+                await change()
+            return await submit_all(inputs, precondition)
+
+        writer.submit_all = late
+
+    def scale(self, replicas=2, name="shop_web"):
+        return self.manager.writer.execute(ScaleService(name=name, replicas=replicas, principal=SYSTEM, override=True))
 
 
-@pytest.mark.parametrize(
-    ("action", "line"),
-    [
-        ("scale", "tasks: 2 started, 0 stopped"),
-        ("restart", "downtime"),
-        ("rollback", "image: app:2 -> app:1"),
-        ("revision", "~ shop_web image: app:2 -> app:1"),
-        ("stop", "tasks: 0 started, 1 stopped"),
-        ("drain", "tasks: 0 started, 1 stopped"),
-    ],
-)
-def test_plan_shows_the_effect_and_goes_stale_only_with_another_release(action, line):
+@pytest.mark.parametrize("action", sorted(ACTIONS))
+def test_action_does_nothing_if_its_effect_changes_just_before_the_write_and_runs_with_the_new_plan(action):
     async def story(manager):
-        source, cluster = await two_releases(manager)
-        plan = await plan_action(cluster, action, PARAMS)
-        assert line in "\n".join(plan.lines)
-        assert await plan_action(cluster, action, PARAMS) == plan
-        await source.push({"shop.yaml": app("app:3")})
-        assert (await plan_action(cluster, action, PARAMS)).digest != plan.digest
+        dashboard = await Dashboard(manager).ready_for(action)
+        versions = [manager.view.version]
+        plan = await dashboard.plan(action)
+        assert (PLANS[action] in "\n".join(plan.lines), manager.view.version) == (True, versions[0])
+
+        async def change():
+            if action == "run":
+                await manager.writer.execute(*(kind(name="shop_report", principal=SYSTEM) for kind in (StartRun, StopRun)))
+            elif action == "prune":
+                await manager.writer.execute(RemoveService(name="shop_report", principal=SYSTEM, override=True))
+            else:
+                await dashboard.scale(4)
+            await asyncio.sleep(20)
+            versions.append(manager.view.version)
+
+        dashboard.before_write(change)
+        with pytest.raises(Refused) as refusal:
+            await dashboard.run(action, plan)
+        assert (refusal.value.code, manager.view.version) == ("plan.stale", versions[1])
+        await dashboard.run(action)
+        assert manager.view.version > versions[1]
 
     play(story)
 
 
-def test_every_action_has_a_plan_and_planning_changes_nothing():
+def test_change_that_leaves_the_effect_as_it_was_needs_no_new_review():
     async def story(manager):
-        source, cluster = await two_releases(manager)
-        source.commit({"shop.yaml": None, "README.md": "empty"})
-        version = manager.view.version
-        plans = {action: await plan_action(cluster, action, PARAMS) for action in ACTIONS}
-        assert all(plan.digest for plan in plans.values())
-        assert [action for action, plan in plans.items() if "- remove stack shop" in plan.lines] == ["prune"]
-        assert plans["pause"].lines[0].startswith("refused: ")
-        assert manager.view.version == version
+        dashboard = await Dashboard(manager).ready_for("run")
+        before = manager.service("shop_report").iteration
+        dashboard.before_write(dashboard.scale)
+        await dashboard.run("run")
+        assert manager.service("shop_report").iteration == before + 1
 
     play(story)
 
 
-def test_manager_refuses_a_rollback_if_a_release_arrives_after_the_last_plan():
+def test_precondition_sees_a_command_that_was_queued_at_the_same_time():
     async def story(manager):
-        source, cluster = await two_releases(manager)
-        plan = await plan_action(cluster, "revision", PARAMS)
-        await source.push({"shop.yaml": app("app:3")})
-        with pytest.raises(StackdError):
-            await cluster.call(*ACTIONS["revision"](replace(PARAMS, plan=plan.digest)))
-        plan = await plan_action(cluster, "revision", PARAMS)
-        assert (await cluster.call(*ACTIONS["revision"](replace(PARAMS, plan=plan.digest)))).changed
+        dashboard = await Dashboard(manager).ready_for("restart")
+        precondition = Precondition.of(manager.view, Subject(stacks=("shop",)))
+        restart = manager.writer.submit_all([ForceUpdate(name="shop_web", principal=SYSTEM)], precondition)
+        first, refused, last = await asyncio.gather(dashboard.scale(2), restart, dashboard.scale(3), return_exceptions=True)
+        assert (first, type(refused), last) == (None, StalePlan, None)
+
+    play(story)
+
+
+@pytest.mark.parametrize("what", ["commit", "tag", "service"])
+def test_sync_deploys_nothing_and_reports_no_error_after_a_change_while_it_reads_the_source(what):
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("sync")
+        manager.registry["app:3"] = "sha256:" + "a" * 64
+        revisions = len(manager.view.revisions)
+
+        async def change():
+            if what == "commit":
+                dashboard.source.commit({"shop.yaml": app("app:4")})
+            elif what == "tag":
+                manager.registry["app:3"] = "sha256:" + "b" * 64
+                await asyncio.sleep(600)
+            else:
+                await dashboard.scale()
+
+        dashboard.before_write(change, skip=int(what == "service"))
+        with pytest.raises(StalePlan):
+            await dashboard.run("sync")
+        assert (len(manager.view.revisions), manager.view.source_statuses.get("main").error) == (revisions, "")
+
+    play(story)
+
+
+def test_restart_of_a_stack_leaves_out_its_jobs_and_stopped_services():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("start")
+        dashboard.params = ActionParams(stack="shop")
+        with pytest.raises(Refused, match="only jobs and stopped services"):
+            await dashboard.plan("restart")
+        dashboard.source.commit({"shop.yaml": app("app:2") + JOB + "  a: {image: a}\n  b: {image: b}\n"})
+        await dashboard.source.sync()
+        await asyncio.sleep(20)
+        before = {row.name: row.spec for row in manager.view.services.values()}
+        assert [one for one in (await dashboard.plan("restart")).lines if "~" in one] == ["~ shop_a", "~ shop_b"]
+        await dashboard.run("restart")
+        assert {name for name, spec in before.items() if manager.service(name).spec != spec} == {"shop_a", "shop_b"}
+
+    play(story)
+
+
+def test_source_with_a_broken_commit_can_be_resumed():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("sync")
+        await manager.writer.execute(SuspendSource(name="main", principal=SYSTEM))
+        dashboard.source.commit({"shop.yaml": app(more="replcas: 1")})
+        assert "replcas" in str((await dashboard.plan("follow")).lines)
+        await dashboard.run("follow")
+        assert manager.view.sources.get("main").suspension is None
+
+    play(story)
+
+
+def test_plan_of_a_sync_names_no_stack_outside_the_users_limit():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("sync")
+        dashboard.source.commit({"blog.yaml": app()})
+        dashboard.caller = replace(ANN, limit=StackLimit(stacks=("shop",)))
+        text = str((await dashboard.plan("sync")).lines)
+        assert ("shop_web" in text, "blog" in text) == (True, False)
 
     play(story)

@@ -3,14 +3,14 @@
 import { h, patch } from './dom.js';
 import { planDetails } from './forecasts.js';
 import { post } from './requests.js';
-import { state } from './store.js';
+import { clusterName, state } from './store.js';
 import { shortHash } from './format.js';
 
 const RANK = { viewer: 0, deployer: 1, admin: 2 };
 
 const ACTIONS = {
   sync: {
-    label: 'Sync',
+    label: 'Sync…',
     role: 'deployer',
     cli: ({ source }) => `stackd sync ${source}`,
     title: ({ source }) => `Sync source ${source} now?`,
@@ -53,8 +53,8 @@ const ACTIONS = {
   restart: {
     label: 'Restart…',
     role: 'deployer',
-    cli: ({ service }) => `stackd service update ${service} --force`,
-    title: ({ service }) => `Restart ${service}?`,
+    cli: ({ stack, service }) => `stackd restart ${stack ?? service}`,
+    title: ({ stack, service }) => `Restart ${stack ?? service}?`,
   },
   stop: {
     label: 'Stop…',
@@ -83,14 +83,14 @@ const ACTIONS = {
     value: ({ service }) => state.services.get(service).replicas,
   },
   pause: {
-    label: 'Pause',
+    label: 'Pause…',
     role: 'deployer',
     cli: ({ service }) => `stackd service pause ${service}`,
     title: ({ service }) => `Pause the update of ${service}?`,
     note: 'Old and new tasks keep running until the update is resumed.',
   },
   resume: {
-    label: 'Resume',
+    label: 'Resume…',
     role: 'deployer',
     cli: ({ service }) => `stackd service resume ${service}`,
     title: ({ service }) => `Resume the update of ${service}?`,
@@ -137,18 +137,21 @@ function confirmAction(name, params) {
     requests = 0;
   const key = Symbol(name),
     isShown = () => dialog.shown[0].key === key,
-    body = () => ({ ...params, value: value == null ? undefined : Number(value) });
+    isTooOld = () => plan?.code === 'api.method.unknown', // a manager that makes no plans
+    canSend = () => plan && !isSending && (!plan.error || isTooOld()),
+    body = () => ({ ...params, commit: params.id ?? params.commit, value: value == null ? undefined : Number(value) });
   const show = () =>
     patch(
       dialog,
       h(
         'form',
         { key, method: 'dialog', onsubmit: send },
-        h('h2', { id: 'dialog-title' }, action.title(params)),
+        h('div.bar', {}, h('h2', { id: 'dialog-title' }, action.title(params)), h('span.muted', {}, 'Cluster ', h('b', {}, clusterName()))),
+        error && h('p.error-message', { key: 'error', role: 'alert' }, error),
         action.value &&
           h(
             'label.number',
-            {},
+            { key: 'value' },
             'Replicas ',
             h('input', {
               type: 'number',
@@ -162,16 +165,15 @@ function confirmAction(name, params) {
               },
             }),
           ),
-        h('div.description', { 'aria-live': 'polite' }, planDetails(plan), action.note && h('p', {}, action.note)),
-        h('p.muted', {}, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
-        error && h('p.error-message', { role: 'alert' }, error),
+        h('div.description', { key: 'plan', 'aria-live': 'polite' }, planDetails(plan), action.note && h('p', {}, action.note)),
+        h('p.muted', { key: 'cli' }, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
         h(
           'p.actions',
-          {},
+          { key: 'buttons' },
           h(
             'button' + (action.danger ? '.danger' : '.strong'),
-            { type: 'submit', 'aria-disabled': plan && !isSending ? null : 'true' },
-            action.label.replace('…', '') + (plan?.error ? ' without a plan' : ''),
+            { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
+            action.label.replace('…', '') + (isTooOld() ? ' without a plan' : ''),
           ),
           h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
         ),
@@ -184,11 +186,12 @@ function confirmAction(name, params) {
     const found = await post('plan/' + name, body());
     if (request !== requests || !isShown()) return;
     plan = found;
+    if (error === plan.error) error = undefined;
     show();
   };
   const send = async (event) => {
     event.preventDefault();
-    if (!plan || isSending) return;
+    if (!canSend()) return;
     isSending = true;
     show();
     const result = await post('do/' + name, { ...body(), plan: plan.digest });

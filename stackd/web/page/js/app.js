@@ -11,7 +11,7 @@ import { overviewView } from './overview.js';
 import { clusterStatus } from './problems.js';
 import { post } from './requests.js';
 import { stackView } from './stack.js';
-import { cluster, connect, state } from './store.js';
+import { cluster, clusterName, connect, state } from './store.js';
 import { volumesView } from './volumes.js';
 import { ago, icon } from './format.js';
 
@@ -54,10 +54,6 @@ function route() {
   }
 }
 
-/** Return the name of the context or the host through which the user reaches the cluster, or else the start of its ID. */
-const clusterName = () =>
-  state.me.cluster || (/^(localhost|[\d.]+|\[.*)$/.test(location.hostname) ? (cluster().cluster_id ?? '').slice(0, 8) : location.hostname);
-
 async function signOut() {
   const { error } = await post('sign-out');
   if (error && !state.authError) alert(`Could not sign out. ${error}`);
@@ -94,8 +90,8 @@ function render() {
 function updateTitle() {
   const { status, text } = state.live === 'lost' ? { status: 'idle', text: 'No connection' } : clusterStatus();
   document.documentElement.dataset.status = status;
-  if (lastStatus === text) return;
   document.title = `${text} · ${clusterName()} · stackd`;
+  if (lastStatus === text) return;
   document.querySelector('link[rel=icon]').href = `icons/${status}.svg`;
   if (lastStatus) document.getElementById('announcement').textContent = text;
   lastStatus = text;
@@ -122,12 +118,13 @@ function header(current) {
         : state.live === 'lost'
           ? [
               icon('bad'),
-              h('strong', { title: state.lost }, state.authError || 'No connection. '),
-              state.lastUpdate > 0 && [' Last update ', ago(new Date(state.lastUpdate).toISOString())],
+              h('strong', {}, state.authError || 'No connection. '),
+              state.lastUpdate > 0 && !state.lost && [' Last update ', ago(new Date(state.lastUpdate).toISOString())],
             ]
           : [icon('idle'), state.live],
     ),
     h('p.me', { title: 'Role: ' + state.me.role }, state.me.name, ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
+    state.lost && h('p.lost', { role: 'status' }, state.lost),
   ];
 }
 

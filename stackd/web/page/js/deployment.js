@@ -36,7 +36,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       { key: 'title' },
       h('h1', {}, revision.subject || `Deployment ${shortHash(revision.commit)}`),
       badge(revision.result),
-      h('p.actions', {}, approve, canReturn && actionButton('revision', { source: name, commit: revision.commit }, 'Roll back to this…')),
+      h('p.actions', {}, approve, canReturn && actionButton('revision', { source: name, commit: revision.commit, id: revision.id }, 'Roll back to this…')),
     ),
     h(
       'div.columns.even',
@@ -88,7 +88,15 @@ const changes = (revision) =>
     revision.more_changes > 0 && h('p.muted', {}, `And ${plural(revision.more_changes, 'more change')}.`),
   );
 
-const PHASES = { pull: 'Pulling images', jobs: 'Running jobs', start: 'Starting tasks', monitor: 'Monitoring', other: 'Other' };
+const PHASES = {
+  fetch: 'Fetching the commit',
+  pull: 'Pulling images',
+  migration: 'Running migrations',
+  start: 'Starting tasks',
+  health: 'Waiting for health checks',
+  monitor: 'Monitoring',
+  other: 'Other',
+};
 
 function phases(list) {
   const total = list.reduce((sum, phase) => sum + phase.seconds, 0);

@@ -1,13 +1,16 @@
 // What the cluster predicts: the plan of an action and the loss of a node (`stackd plan --without`).
 
 import { h, patch } from './dom.js';
-import { ago } from './format.js';
+import { ago, withCode } from './format.js';
 import { get } from './requests.js';
 
 const pending = (found) =>
-  !found ? h('p.muted', {}, 'Planning…') : found.error && h('p.error-message', {}, `No plan: ${found.error}`);
+  !found ? h('p.muted', {}, 'Planning…') : found.error && [h('p.error-message', {}, withCode(found.error)), found.hint && h('p', {}, withCode(found.hint))];
 
-export const planDetails = (plan) => pending(plan) || h('pre.evidence', {}, plan.lines.join('\n') || 'No changes.');
+/** Render the lines of a plan as the server wrote them. A line that wraps keeps its indentation. */
+export const planDetails = (plan) =>
+  pending(plan) ||
+  h('pre.evidence.plan', {}, plan.lines.map((line) => h('span', { style: { '--indent': line.search(/\S|$/) + 2 } }, line + '\n')));
 
 const lossDetails = (loss) =>
   pending(loss) ||

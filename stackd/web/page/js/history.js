@@ -124,7 +124,7 @@ function compare(revisions, from, to) {
       revisions[older].kept &&
         actionButton(
           'revision',
-          { commit: revisions[older].commit, source: revisions[older].source },
+          { id: revisions[older].id, commit: revisions[older].commit, source: revisions[older].source },
           `Roll back to ${shortHash(revisions[older].commit)}…`,
         ),
     ),

@@ -6,7 +6,7 @@ async function send(path, options) {
   const response = await fetch(path, options).catch(() => null);
   if (!response) return { error: 'No response from the server.' };
   const found = await response.json().catch(() => null);
-  return response.ok && found ? { ...found, error: undefined } : { error: found?.message ?? 'The request was rejected.', code: found?.code };
+  return response.ok && found ? { ...found, error: undefined } : { error: found?.message ?? 'The request was rejected.', code: found?.code, hint: found?.hint };
 }
 
 export const get = (path, query) => send(`${path}?${new URLSearchParams(query)}`);

@@ -63,7 +63,10 @@ export function stackView(ui, name, only) {
               service.mode === 'replicated' && actionButton('scale', { service: only }),
               actionButton('rollback', { service: only }),
             ]
-          : stack.source && actionButton('sync', { source: stack.source }),
+          : [
+              stack.source && actionButton('sync', { source: stack.source }),
+              shown.some((each) => !each.stopped && !each.iteration) && actionButton('restart', target),
+            ],
         shown.some((each) => !each.stopped) && actionButton('stop', target),
         shown.some((each) => each.stopped) && actionButton('start', target),
       ),
@@ -106,7 +109,7 @@ export function stackView(ui, name, only) {
   ];
 }
 
-const runButton = (service) => !service.stopped && actionButton(service.runs ? 'run' : 'restart', { service: service.name });
+const runButton = (service) => !service.stopped && actionButton(service.mode.endsWith('job') ? 'run' : 'restart', { service: service.name });
 
 function links(ui, stack, services, routes) {
   const version = JSON.stringify([services.map((one) => [one.version, one.running]), routes.map((one) => [one.served, one.https])]);
@@ -139,7 +142,7 @@ function cause(names) {
     h(
       'section',
       { key: 'cause' },
-      h('h2', {}, 'Last change'),
+      h('h2', {}, 'Last deployment'),
       h(
         'p',
         {},

@@ -14,6 +14,9 @@ const KEYS = {
   events: 'seq',
 };
 
+/** Delay before a stream is opened again after an HTTP error, such as a proxy's during a failover. Browsers give up then. */
+export const RECONNECT_MS = 1000;
+
 export const state = { live: 'connecting', lastUpdate: 0, lost: '', authError: '', me: {} };
 for (const table in KEYS) state[table] = new Map();
 /** Tasks by service and slot, newest first, and unfinished tasks by node ('' for unassigned tasks). A value is replaced
@@ -24,6 +27,11 @@ export const tasksByNode = new Map();
 export const now = () => Date.now();
 export const csrf = () => state.me.csrf ?? '';
 export const cluster = () => [...state.clusters.values()][0] ?? {};
+/** Return the cluster's name, or else the context or the host through which the user reaches it, or else the start of its ID. */
+export const clusterName = () =>
+  cluster().cluster_name ||
+  state.me.cluster ||
+  (/^(localhost|[\d.]+|\[.*)$/.test(location.hostname) ? (cluster().cluster_id ?? '').slice(0, 8) : location.hostname);
 /** Return the cluster's problems, the most urgent first. */
 export const problems = () => cluster().problems ?? [];
 
@@ -44,6 +52,7 @@ export function connect(changed) {
     if (stream.readyState !== EventSource.CLOSED) return; // EventSource reconnects automatically
     const response = await fetch('why').catch(() => null);
     state.authError = response?.status === 403 ? await response.text() : '';
+    if (!state.authError) setTimeout(connect, RECONNECT_MS, changed);
     changed();
   };
 }

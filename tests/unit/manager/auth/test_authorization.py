@@ -104,7 +104,7 @@ DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
     Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups PlanServiceCommand SkipBackup Rehearse StopRehearsal
+    Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal
     Content: Send
 """
 LIMITED = """
@@ -113,7 +113,7 @@ LIMITED = """
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
-    Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanServiceCommand
+    Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanAction RunAction
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume
     Content: Send
@@ -123,7 +123,7 @@ ADMIN = f"""{DEPLOYER}
     Control: AddEnvironmentKey BindKey StartDataRollback CancelDataRollback
     Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
-    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest PlanAvailability
+    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup IssueRestrictedUser
 """

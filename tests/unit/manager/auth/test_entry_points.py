@@ -38,7 +38,7 @@ from stackd.engine.state.values import UserRole
 from stackd.http.messages import Hijack, Request, Response
 from stackd.manager.control import docker_api_writes
 from stackd.simulation.stacks import a_service, a_stack
-from stackd.web.actions import ACTIONS, ActionParams
+from stackd.web.actions import ACTIONS, ActionParams, action_call
 from stackd.web.server import DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.fakes.docker_socket import FakeDockerEngine
@@ -183,13 +183,16 @@ def test_every_docker_api_route_is_covered_by_the_table_of_required_roles(module
 
 
 @pytest.mark.parametrize("who", ROWS_OF)
-def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
+@pytest.mark.parametrize("plan", ["", "digest"])
+def test_dashboard_allows_each_role_only_its_operations(who: str, plan: str) -> None:
+    params = ActionParams(service="x", source="x", plan=plan)
+
     async def scenario(users: RemoteUsers) -> None:
         await users.add_limited(StackLimit(stacks=("shop",)))
         session, allowed = users.dashboard(who if who in users.callers else "admin"), []
         await revoke_if_asked(users, who)
         for operation in operations(DASHBOARD):
-            method, request = DASHBOARD_READS.get(operation) or ACTIONS[operation](ActionParams(service="x", source="x"))
+            method, request = DASHBOARD_READS.get(operation) or action_call(operation, params)
             try:
                 if isinstance(method, Streaming):
                     async with aclosing(session.stream(method, request)) as items:

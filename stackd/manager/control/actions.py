@@ -1,0 +1,207 @@
+"""Handlers for the dashboard's actions. One function makes both an action's plan and its write, so they can't disagree."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
+from stackd.api.control.plans import CommandPlan, PlanSourceRequest
+from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
+from stackd.api.control.service import SyncRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import handles
+from stackd.api.views import PlanView
+from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.engine.admit.inputs import (
+    ForceUpdate,
+    Input,
+    PauseService,
+    RollbackService,
+    ScaleService,
+    SuspendSource,
+    UpdateNode,
+)
+from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
+from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values import Availability, Principal, UserRole
+from stackd.engine.state.view import View
+from stackd.manager.control.audit import sync_actions
+from stackd.manager.control.handlers import SourceControl
+from stackd.manager.core.lookup import find_node, find_service
+from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.command_plans import effect_digest, plan_commands
+from stackd.manager.deploy.revisions import RevisionHandlers
+from stackd.manager.sources.plan_handlers import PlanHandlers
+from stackd.manager.sources.plan_text import outline
+from stackd.manager.sources.planner import SourcePlanner
+
+_SIGNS = {"create": "+", "remove": "-"}
+
+
+class _Planned(NamedTuple):
+    plan: CommandPlan
+    write: Write
+
+
+class ActionHandlers:
+    """RPC handlers that plan an action, and run it as planned. Both raise the refusal of an action that can't be done."""
+
+    def __init__(
+        self, writer: Writer, plans: PlanHandlers, planner: SourcePlanner, sources: SourceControl, revisions: RevisionHandlers
+    ) -> None:
+        self._writer = writer
+        self._plans = plans
+        self._planner = planner
+        self._sources = sources
+        self._revisions = revisions
+
+    @handles(PLAN_ACTION)
+    async def plan(self, request: ActionRequest, caller: Caller) -> CommandPlan:
+        return (await self._plan(request, caller)).plan
+
+    @handles(RUN_ACTION)
+    async def run(self, request: ActionRequest, caller: Caller) -> Empty:
+        async def plan_again() -> Write:
+            plan, write = await self._plan(request, caller)
+            if plan.digest != request.plan:
+                raise StalePlan
+            return write
+
+        await write_as_planned(plan_again)
+        return Empty()
+
+    async def _plan(self, request: ActionRequest, caller: Caller) -> _Planned:
+        view, principal = self._writer.view, caller.principal
+        match request.action:
+            case Action.SYNC | Action.PRUNE:
+                return await self._plan_sync(request.source, caller, prunes=request.action is Action.PRUNE)
+            case Action.RESUME_SOURCE:
+                return await self._plan_resumption(request.source, caller)
+            case Action.ROLLBACK_REVISION:
+                return self._plan_rollback(RollbackRevisionRequest(revision=request.revision, source=request.source), caller)
+            case Action.DRAIN | Action.ACTIVATE:
+                if caller.role is not UserRole.ADMIN:
+                    raise Refused("api.access.denied", f"only an admin may {request.action} a node")
+                node = find_node(view, request.node).id
+                availability = Availability.DRAIN if request.action is Action.DRAIN else Availability.ACTIVE
+                command = UpdateNode(id=node, availability=availability, principal=principal)
+                return await self._plan_commands(Subject(node=node), [command])
+            case _ if request.is_for_stack:
+                return await self._plan_commands(Subject(stacks=(request.stack,)), _stack_commands(view, request, principal))
+            case _:
+                service = find_service(view, request.service)
+                commands = [_service_command(service.name, request, principal)]
+                return await self._plan_commands(Subject(stacks=(service.stack,)), commands)
+
+    async def _plan_commands(self, subject: Subject, commands: Sequence[Input]) -> _Planned:
+        writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, subject))
+        plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
+        return _Planned(plan, partial(writer.execute, *commands))
+
+    def _plan_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> _Planned:
+        preview = self._revisions.preview(request)
+        target, lines = preview.target, tuple(_rollback_lines(preview))
+        precondition = Precondition.of(self._writer.view, Subject(source=target.source, stacks=target.stacks))
+        plan = CommandPlan(lines=lines, digest=effect_digest(target.id, preview.latest, lines))
+        return _Planned(plan, partial(self._revisions.roll_back_if, precondition, request, caller))
+
+    async def _plan_sync(self, name: str, caller: Caller, *, prunes: bool) -> _Planned:
+        plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, approve_prune=prunes), caller)
+
+        async def write() -> None:
+            records = sync_actions(self._writer.view, SyncRequest(source=name, approve_prune=prunes), caller.principal)
+            await ConditionalWriter(self._writer, precondition).execute(*records)
+            await self._sources.sync_now(name, approve_prune=prunes, adopt=False, insist=True, precondition=precondition)
+
+        return _Planned(plan, write)
+
+    async def _plan_resumption(self, name: str, caller: Caller) -> _Planned:
+        writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=name)))
+        resume = partial(writer.execute, SuspendSource(name=name, principal=caller.principal, resume=True))
+        try:
+            plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, resumes=True), caller)
+        except StackdError as error:
+            if name not in writer.view.sources:
+                raise
+            lines = (f"{name} is polled again, but can deploy nothing yet: {error.message}",)
+            return _Planned(CommandPlan(lines=lines, digest=effect_digest(name, error.code)), resume)
+
+        async def write() -> None:
+            await resume()
+            commit = dataclasses.replace(precondition, subject=None)  # resuming has changed the source
+            with suppress(StalePlan):  # the source's own polls now deploy whatever is newer
+                await self._sources.sync_now(name, approve_prune=False, adopt=False, insist=True, precondition=commit)
+
+        return _Planned(plan, write)
+
+    async def _plan_commit(self, request: PlanSourceRequest, caller: Caller) -> tuple[CommandPlan, Precondition]:
+        """Plan the commit that a sync deploys. With `--after`, that is the promoted one, and not one that still waits."""
+        view, name = self._writer.view, request.source
+        precondition = Precondition.of(view, Subject(source=name))
+        if (source := view.sources.get(name)) is not None and source.after:
+            request = replace(request, commit=promotion_of(view, source, self._writer.deadline_time()).commit)
+            if not request.commit:
+                raise Refused("plan.refused", f"cannot sync {name}: no commit has passed {source.after} yet")
+        plan, deployment = await self._planner.plan_deployment(request, values=caller.sees_values)
+        if plan.refused:
+            raise Refused("plan.refused", plan.refused, hint=plan.refused_hint or None)
+        assert plan.commit is not None
+        lines = (f"{plan.commit.id[:7]} {plan.commit.subject}".rstrip(), *_sync_lines(plan, caller.limit))
+        digest = effect_digest(request, plan.commit.id, plan.digest, len(plan.deferred))
+        precondition = dataclasses.replace(precondition, commit=plan.commit.id, deployment=deployment)
+        return CommandPlan(lines=lines, digest=digest), precondition
+
+
+def _service_command(name: str, request: ActionRequest, principal: Principal) -> Input:
+    commands: dict[Action, Input] = {
+        Action.SCALE: ScaleService(name=name, principal=principal, replicas=request.replicas, override=True),
+        Action.RESTART: ForceUpdate(name=name, principal=principal),
+        Action.ROLLBACK: RollbackService(name=name, principal=principal, override=True),
+        Action.PAUSE: PauseService(name=name, principal=principal),
+        Action.RESUME: PauseService(name=name, principal=principal, resume=True),
+        Action.STOP: SetStopped(services=(name,), principal=principal, stopped=True),
+        Action.START: SetStopped(services=(name,), principal=principal, stopped=False),
+        Action.RUN: StartRun(name=name, principal=principal),
+    }
+    return commands[request.action]
+
+
+def _stack_commands(view: View, request: ActionRequest, principal: Principal) -> list[Input]:
+    stack = request.stack
+    if request.action is not Action.RESTART:
+        return [SetStopped(stacks=(stack,), principal=principal, stopped=request.action is Action.STOP)]
+    if stack not in view.stacks:
+        raise NotFound("stack.unknown", f'no stack named "{stack}"', hint="run `stackd stack ls` to list stacks")
+    names = sorted(row.name for row in view.services_of_stack(stack) if not (row.iteration or row.stop or row.removing))
+    if not names:
+        raise Refused("service.stopped", f"cannot restart {stack}: it has only jobs and stopped services")
+    return [ForceUpdate(name=name, principal=principal) for name in names]
+
+
+def _sync_lines(plan: PlanView, limit: StackLimit | None) -> tuple[str, ...]:
+    if limit is not None:  # warnings may name other stacks
+        plan = replace(plan, services=tuple(one for one in plan.services if limit.covers(one.stack)), warnings=(), cluster=())
+    waits = (f"not yet: {one}" for one in plan.deferred)
+    return (*waits, *outline(replace(plan, deferred=()))) or ("No changes.",)
+
+
+def _rollback_lines(preview: RollbackPreview) -> Iterator[str]:
+    target = preview.target
+    yield f"source {target.source}" if target.source else f"applied by hand: {', '.join(target.stacks)}"
+    yield from (f"undoes {one.commit[:8]} {one.subject}" for one in preview.skipped)
+    for one in preview.changes:
+        values = f": {one.before} -> {one.after}" if one.before or one.after else ""
+        yield f"{_SIGNS.get(one.action, '~')} {one.service} {one.field}{values}".rstrip()
+    if not preview.changes:
+        yield "No running service changes."
+    yield from (f"warning: {one}" for one in preview.warnings)
