@@ -7,17 +7,22 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import PlanView
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, ReportSource, UpdateNode
+from stackd.base.time import HOUR, SECOND
+from stackd.engine.admit.inputs import RaiseLevel, RegisterNode, ReportSource, UpdateNode
 from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.model import ENTRY_LABEL, Source
-from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.values import SYSTEM, SourceKind, Wait, WaitReason
+from stackd.manager.core.reply import accepted
+from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
 from tests.support.builders.engine import BAD, a_spec, settings
 from tests.support.builders.jobs import scheduled
+from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
 from tests.support.needs import AXE
 
@@ -29,13 +34,17 @@ SUFFIXES = {"staging": "-staging", "production": ""}
 TEXTS = "[...document.querySelectorAll('%s')].map(one => one.textContent)"
 
 
+def networks(stack):
+    return {"networks": (replace(FRONT, name=f"{stack}_front"),)} if stack.startswith("shop") else {}
+
+
 def deploy(cluster, source, commit, stacks):
     """Deploy a commit with these services for each stack."""
     about = {"source": source, "label": commit, "author": "Ann", "subject": SUBJECTS[commit]}
-    parts = [cluster.deployment(*services, stack=name, **about) for name, services in stacks.items()]
+    parts = [cluster.deployment(*services, stack=name, objects=networks(name), **about) for name, services in stacks.items()]
     environment = DeployEnvironment(name=source, suffix=SUFFIXES[source]) if source in SUFFIXES else parts[0].environment
     reply = cluster.submit(replace(parts[0], stacks=tuple(one.stacks[0] for one in parts), environment=environment))
-    cluster.submit(ReportSource(name=source, seen=commit, revision=reply.revision))
+    cluster.submit(ReportSource(name=source, seen=commit, revision=accepted(reply).revision))
     cluster.rounds(20, SECOND)
 
 
@@ -43,7 +52,11 @@ def shop(name):
     data = Mount(type=MountType.VOLUME, source=f"{name}_data", target="/data")
     needs = (Dependency(service="db"),)
     return [
-        ("web", a_spec("shop:1"), settings(2, routes=(Route(host=f"{name}.example.com", port=80),), depends_on=needs)),
+        (
+            "web",
+            replace(a_spec("shop:1"), networks=a_spec_on(f"{name}_front").networks),
+            settings(2, routes=(Route(host=f"{name}.example.com", port=80),), depends_on=needs),
+        ),
         ("db", TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(data,))), settings()),
         ("report", a_spec("shop:1"), scheduled("")),
     ]
@@ -53,6 +66,19 @@ def a_cluster(stacks):
     """Build one stack, or several with staging, production, a waiting approval and a failed release."""
     cluster = a_recent_cluster(2)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.put(replace(cluster.view.cluster, name="example"))
+    for number in (1, 2):
+        features = (
+            CLUSTER_NETWORKS_FEATURE,
+            INGRESS_FEATURE,
+            OVERLAY_FEATURE,
+            ROUTE_RULES_FEATURE,
+            LEVEL_6_SPECS,
+            LEVEL_7_SPECS,
+        )
+        described = cluster.view.node_statuses.get(f"node{number}").description
+        described = replace(described, features=(*described.features, *features))
+        cluster.submit(RegisterNode(id=f"node{number}", description=described, address=f"192.0.2.{number}"))
     cluster.submit(UpdateNode(id="node1", principal=SYSTEM, labels=((ENTRY_LABEL, "80:443"),)))
     for name in ("production", "staging", "tools")[:stacks]:
         fields = {"environment": name, "suffix": SUFFIXES[name]} if name in SUFFIXES else {}
@@ -64,19 +90,29 @@ def a_cluster(stacks):
         deploy(cluster, "staging", NEW, {"shop-staging": shop("shop-staging")} | {f"{one}-staging": web for one in others})
         deploy(cluster, "tools", TOOLS, {"wiki": web, "grafana": web})
         deploy(cluster, "tools", BROKEN, {"wiki": [("web", a_spec(BAD), settings(2))], "grafana": web})
-        cluster.put(replace(cluster.view.sources.get("production"), after="staging", needs_approval=True))
+        cluster.put(
+            replace(cluster.view.sources.get("production"), after="staging", after_time_ns=10 * SECOND, needs_approval=True)
+        )
         cluster.submit(ReportSource(name="production", seen=NEW, revision=cluster.view.stacks.get("shop").revision))
-        cluster.rounds(5, SECOND)
+        cluster.rounds(15, SECOND)
     return cluster
 
 
 def test_overview_separates_failures_from_decisions_and_filters_stacks_through_the_url(browser):
     with running_dashboard(a_cluster(8)) as server:
         browser.open(server.link(), "1 decision waiting")
+        assert browser.run(TEXTS % ".home b") == ["example"]
         (decision,) = browser.run(TEXTS % ".problem.decision h3")
         assert "awaiting approval" in decision
         assert "approval" not in str(browser.run(TEXTS % ".problem.bad"))
-        assert browser.run(TEXTS % ".pipeline:first-child a") == [NEW[:7], OLD[:7], NEW[:7]]
+        assert browser.run(TEXTS % ".pipeline:first-child .stage a") == [NEW[:7], OLD[:7], NEW[:7]]
+        assert browser.run(TEXTS % ".way li") == [
+            "staging: done",
+            "healthy for 10 s: done",
+            "approval: needs a decision",
+            "production: to come",
+        ]
+        assert browser.run(TEXTS % ".stack:has(.earlier) h3") == ["wiki"]
         assert browser.run(TEXTS % ".stacks th") == ["staging", "production"]
         assert browser.run(TEXTS % ".stacks tr:last-child a") == ["shop-staging", NEW[:7], "shop", OLD[:7]]
 
@@ -109,6 +145,29 @@ def test_deployment_and_stack_pages_show_the_failure_the_commit_and_the_dependen
         browser.wait_for("To sign in")
 
 
+def test_sources_say_what_a_commit_waits_for(browser):
+    cluster = a_cluster(8)
+    cluster.put(replace(cluster.view.sources.get("production"), after_time_ns=HOUR))
+    waits = (
+        Wait(stack="wiki", reason=WaitReason.WINDOW, until=cluster.now + HOUR),
+        Wait(stack="grafana", reason=WaitReason.IMAGE, image="grafana:12"),
+    )
+    deploy(cluster, "tools", TOOLS, {"grafana": [("web", a_spec("app:2"), settings(2, canary=CanarySettings()))]})
+    cluster.submit(ReportSource(name="tools", seen=OLD, waits=waits))
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Stacks")
+        gates = "\n".join(browser.run(TEXTS % ".gate"))
+        for line in (
+            f"{NEW[:7]} must stay healthy in staging until ",
+            "Waits for a deployment window until ",
+            "Waits for the image grafana:12",
+            "Canary of grafana_web",
+        ):
+            assert line in gates
+        assert browser.run(TEXTS % ".way li")[1:3] == ["healthy for 1 h: in progress", "approval: to come"]
+        browser.visit(f"deployment/production/{NEW}", "must stay healthy in staging")
+
+
 @pytest.mark.long
 @pytest.mark.needs("axe")
 @pytest.mark.parametrize("stacks", [1, 8, 200])
@@ -126,7 +185,7 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
         for (width, height), scheme in itertools.product(((1280, 900), (390, 844)), ("light", "dark")):
             browser.resize(width, height)
             browser.prefer(scheme)
-            browser.screenshot(tmp_path / f"{name}-{width}-{scheme}.png", whole=False)
+            browser.screenshot(tmp_path / f"{name}-{width}-{scheme}.png", whole=name not in ("overview", "dialog"))
             found.extend((name, width, scheme, one) for one in browser.run(serious))
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), (name, width)
 

@@ -3,7 +3,7 @@
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
 import { filterMenus, sourcePasses, stackPasses } from './filters.js';
-import { ago, badge, labelled, revisionOf, squares } from './format.js';
+import { ago, badge, duration, labelled, revisionOf, squares } from './format.js';
 import { deploymentLink } from './links.js';
 import { slotsByService, state } from './store.js';
 
@@ -25,12 +25,57 @@ export function sourcesSection() {
   return shown.length > 0 && h('section', { key: 'sources' }, h('h2', {}, 'Sources'), h('div.pipelines', {}, shown.map(pipeline)));
 }
 
-export const pipeline = (sources) => h('ol.pipeline', { key: sources[0].name }, sources.map(stage));
+export const pipeline = (sources) => h('ol.pipeline', { key: sources[0].name }, sources.map(stage), sources.map(way));
+
+const canariesOf = (source) =>
+  [...state.services.values()].filter(
+    (service) => service.rollout?.canary?.tasks.length && state.stacks.get(service.stack)?.source === source.name,
+  );
+
+const STEP_WORDS = { ok: 'done', progress: 'in progress', decision: 'needs a decision', bad: 'failed', warn: 'held up', idle: 'to come' };
+
+/** List the commits that are on their way into a source, each with the step that it has reached and that step's status. */
+function arrivals(source) {
+  const { promotion, label } = source,
+    canaries = canariesOf(source);
+  const canaryStatus = canaries.some((service) => service.rollout.canary.phase === 'waiting') ? 'decision' : 'progress';
+  const upstream = { healthy: ['time', 'progress'], rolling: ['upstream', 'progress'], failed: ['upstream', 'bad'] };
+  return [
+    promotion?.commit && [promotion.commit, ...(upstream[promotion.state] ?? ['upstream', 'warn'])],
+    source.awaits && [source.awaits, 'approval', 'decision'],
+    source.state === 'rolling' && (canaries.length ? [label, 'canary', canaryStatus] : [label, 'target', 'progress']),
+    source.waits?.some((wait) => wait.reason === 'window') && [source.seen, 'window', 'progress'],
+  ].filter((one, at, all) => one && all.findIndex((other) => other?.[0] === one[0]) === at);
+}
+
+/** Render the steps of each commit that is being promoted to a source. */
+const way = (source) =>
+  (source.after ? arrivals(source) : []).map(([commit, reached, status]) => {
+    const steps = Object.entries({
+      upstream: source.after,
+      time: source.after_seconds > 0 && `healthy for ${duration(source.after_seconds)}`,
+      approval: (source.needs_approval || reached === 'approval') && 'approval',
+      window: reached === 'window' && 'deployment window',
+      canary: reached === 'canary' && 'canary',
+      target: source.name,
+    }).filter(([, text]) => text);
+    const now = steps.findIndex(([name]) => name === reached);
+    const step = ([, text], at) => {
+      const shown = at < now ? 'ok' : at === now ? status : 'idle';
+      return h('li', { 'aria-current': at === now && 'step' }, labelled(shown, text, h('span.visually-hidden', {}, ': ', STEP_WORDS[shown])));
+    };
+    return h(
+      'li.way',
+      { key: `${source.name} ${commit}` },
+      deploymentLink({ source: source.after, commit }),
+      h('ol', {}, steps.map(step)),
+    );
+  });
 
 function stage(source) {
   const revision = revisionOf(source.label, source.name);
   return h(
-    'li',
+    'li.stage',
     { key: source.name },
     h(
       'div.bar',
@@ -51,9 +96,6 @@ function gates(source) {
   const link = (commit, name = source.name) => deploymentLink({ source: name, commit });
   const { promotion } = source;
   const waits = Map.groupBy(source.waits ?? [], (wait) => wait.reason);
-  const canaries = [...state.services.values()].filter(
-    (service) => service.rollout?.canary?.tasks.length && state.stacks.get(service.stack)?.source === source.name,
-  );
   return [
     source.error && ['bad', 'The last sync failed'],
     source.suspended && ['idle', 'Suspended', until(source.suspended.until)],
@@ -66,7 +108,7 @@ function gates(source) {
     source.awaits && ['decision', link(source.awaits), ' needs approval'],
     waits.has('window') && ['idle', 'Waits for a deployment window', until(waits.get('window')[0].until)],
     waits.has('image') && ['progress', 'Waits for the image ', waits.get('image')[0].image],
-    ...canaries.map(({ name, rollout: { canary } }) => [
+    ...canariesOf(source).map(({ name, rollout: { canary } }) => [
       canary.phase === 'waiting' ? 'decision' : 'progress',
       `Canary of ${name}: ${canary.phase}`,
     ]),
@@ -79,8 +121,17 @@ function baseName(stack) {
   return stack.preview?.stack ?? (suffix && stack.name.endsWith(suffix) ? stack.name.slice(0, -suffix.length) : stack.name);
 }
 
+const isUnwell = (stack) => stack.health === 'failed' || stack.health === 'degraded';
+
+/** Return true if a service doesn't, or doesn't only, run what the commit of its stack defines. */
+const runsEarlierVersion = (stack, service) =>
+  (stack.sync !== 'synced' && service.rollout?.state === 'rollback_completed') ||
+  [...(slotsByService.get(service.name)?.values() ?? [])].flat().some((task) => task.state === 'running' && !task.current);
+
 export function stacksSection() {
-  const stacks = [...state.stacks.values()].filter(stackPasses).sort((a, b) => a.name.localeCompare(b.name, [], { numeric: true }));
+  const stacks = [...state.stacks.values()]
+    .filter(stackPasses)
+    .sort((a, b) => isUnwell(b) - isUnwell(a) || a.name.localeCompare(b.name, [], { numeric: true }));
   const services = Map.groupBy(state.services.values(), (service) => service.stack);
   const staged = stacks.filter((stack) => stack.environment),
     others = stacks.filter((stack) => !stack.environment);
@@ -120,5 +171,6 @@ const stackCell = (stack, services) =>
       { key: stack.name },
       h('div.bar', {}, h('h3', {}, h('a', { href: '#/stack/' + stack.name }, stack.name)), deploymentLink({ source: stack.source, commit: stack.revision })),
       h('p', {}, badge(stack.health), stack.source && stack.sync !== 'synced' && badge(stack.sync), services.map((service) => squares(service))),
+      services.some((service) => runsEarlierVersion(stack, service)) && h('p.muted.earlier', {}, 'An earlier version is running'),
     ),
   );

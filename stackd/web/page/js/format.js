@@ -177,7 +177,9 @@ export const principalName = (principal) =>
 export const authorOf = (revision) => revision.author.replace(/ <.*@.*>$/, '') || principalName(revision.principal);
 
 export const revisionOf = (commit, source) =>
-  [...state.revisions.values()].find((revision) => revision.commit === commit && revision.source === source);
+  [...state.revisions.values()]
+    .filter((revision) => revision.commit === commit && revision.source === source)
+    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1))[0];
 /** Return the latest revision that changed any of the named services. */
 export const lastRevisionOf = (names) =>
   [...state.revisions.values()]

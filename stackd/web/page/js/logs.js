@@ -1,6 +1,7 @@
 // The log pane: merged logs of several tasks. It bypasses the virtual DOM, because it handles thousands of lines.
 
 import { clock } from './format.js';
+import { RECONNECT_MS, state } from './store.js';
 
 const MAX_LINES = 2000;
 
@@ -97,11 +98,15 @@ export function logPane(root, services) {
   search.oninput = filter.onchange = stderr.onchange = applyFilters;
 
   // Every connection, including a reconnect, starts with the last lines of each task, so clear the list first.
-  const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));
-  stream.onopen = () => {
-    list.replaceChildren();
-    shown = [];
+  const connect = () => {
+    const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));
+    stream.onopen = () => {
+      list.replaceChildren();
+      shown = [];
+    };
+    stream.onmessage = (message) => (root.isConnected ? add(JSON.parse(message.data)) : stream.close());
+    stream.onerror = () => stream.readyState === EventSource.CLOSED && root.isConnected && !state.authError && setTimeout(connect, RECONNECT_MS);
   };
-  stream.onmessage = (message) => (root.isConnected ? add(JSON.parse(message.data)) : stream.close());
+  connect();
   requestAnimationFrame(bottom);
 }

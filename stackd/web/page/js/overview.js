@@ -36,7 +36,7 @@ export function overviewView(ui) {
         {},
         cards(ui, 'Needs attention', problemsOf('bad'), problemCard),
         cards(ui, 'Waiting for a decision', decisions, problemCard),
-        cards(ui, 'Failed releases', failedReleases(), releaseCard),
+        cards(ui, 'Failed releases', failedReleases().filter((revision) => !hasProblemCard(revision)), releaseCard),
         cards(ui, 'Rollouts', services.filter(isRolling), rollout),
         cards(ui, 'Warnings', problemsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),
@@ -46,6 +46,9 @@ export function overviewView(ui) {
     ),
   ];
 }
+
+const hasProblemCard = ({ commit, source }) =>
+  source && problemsOf('bad').some((problem) => problem.revision === commit && state.stacks.get(problem.stack)?.source === source);
 
 function cards(ui, title, items, card) {
   const isOpen = ui.open.has(title);

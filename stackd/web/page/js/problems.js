@@ -99,6 +99,7 @@ export function problemCard(problem, inServiceView = false) {
   const change = service && problem.kind !== 'by-hand' && revisionOf(problem.revision, state.stacks.get(service.stack)?.source);
   const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
   const params = { service: service?.name, source: source?.name, commit: source?.awaits };
+  const awaited = problem.kind === 'approval' && source && (revisionOf(source.awaits, source.after) ?? { commit: source.awaits });
   const severity = severityOf(problem);
   const actions = problem.kind === 'failing' && !problem.follows_update ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
   return h(
@@ -116,6 +117,8 @@ export function problemCard(problem, inServiceView = false) {
           : h('span', {}, problem.what),
         problem.since && h('span.muted', {}, ago(problem.since, '')),
       ),
+      awaited &&
+        h('p', {}, deploymentLink({ source: source.name, commit: awaited.commit }), awaited.subject && [' ', h('q', {}, awaited.subject), ' by ', authorOf(awaited)]),
       problem.why && h('p', {}, withCode(problem.why)),
       problem.effect && h('p.effect', {}, 'Now: ', problem.effect),
       problem.evidence.length > 0 && h('pre.evidence', { title: 'Last log lines' }, problem.evidence.join('\n')),
@@ -128,7 +131,7 @@ export function problemCard(problem, inServiceView = false) {
           deploymentLink(change),
           ' by ',
           authorOf(change),
-          fields.length > 0 && [': ', fields.map(field)],
+          fields.length > 0 && [': ', fields.map((one) => [one.field, ' ', field(one)])],
         ),
       h(
         'p.actions',
@@ -136,7 +139,7 @@ export function problemCard(problem, inServiceView = false) {
         service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
         service && !inServiceView && whyButton(service.name),
         actions.map((name) => actionButton(name, params)),
-        problem.next && h('span.muted', {}, withCode(problem.next)),
+        problem.next && h('span.muted.hint', {}, withCode(problem.next)),
       ),
     ),
   );
