@@ -6,6 +6,7 @@ import json
 import re
 import threading
 from contextlib import ExitStack
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -17,6 +18,7 @@ from stackd.web.actions import ACTIONS
 from tests.support.builders.sources import Repository
 from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import cluster_of
+from tests.support.hosts.node import poll_until
 from tests.support.images.archives import busybox_image
 
 pytestmark = [pytest.mark.needs("chromium", "root", "net", "git"), pytest.mark.long]
@@ -65,10 +67,11 @@ class Team:
         for release in range(1, 7):
             node.load_image(busybox_image(name=f"app:{release}"))
         self.cli("source", "add", "main", "--git", self.repository.path, "--interval", "1h")
+        # The follower runs no tasks. Chromium would abort its requests whenever one adds a network interface.
         self.browser = cleanup.enter_context(
-            Browser(home / "browser", enter=node.host_of.enter, more=("--ignore-certificate-errors",))
+            Browser(home / "browser", enter=follower.host_of.enter, more=("--ignore-certificate-errors",))
         )
-        node.where = node.host_of.enter
+        node.where = follower.host_of.enter
         for user, role in USERS.items():
             self.cli("cluster", "ca", "user", user, "--role", *role, "--out", home / user)
             remote = ("--context", home / user, "--host", f"tcp://{follower.address}")
@@ -111,7 +114,8 @@ class Team:
 
     def confirm(self):
         self.browser.press("Enter")
-        self.node.eventually(lambda: self.browser.run("!document.querySelector('dialog').open"), "the action is accepted")
+        is_closed = partial(self.browser.run, "!document.querySelector('dialog').open")
+        poll_until(is_closed, "the action is accepted", 60, self.browser.text)
 
     def act(self, view, button, preview, effect, typed=""):
         """Confirm an action whose plan contains `preview`. Wait until `effect` is true of the service `shop_web`, and as many
@@ -146,7 +150,7 @@ def team(tmp_path_factory):
 def test_other_actions_are_refused(team, user, stack, allowed):
     team.become(user)
     params = {"service": f"{stack}_web", "source": "main", "commit": team.first, "node": "node1"}
-    for action in sorted(ACTIONS.keys() - allowed):
+    for action in sorted(ACTIONS.difference(allowed)):
         for target in (params, {"stack": stack}) if action in ("restart", "stop", "start") else (params,):
             for plan in ("", "digest"):
                 refusal = team.browser.run(SEND % (f"do/{action}", json.dumps(target | {"plan": plan})))
@@ -227,11 +231,22 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
 
 
 def test_limited_deployer_syncs_a_source_that_has_only_their_stacks(team):
+    (team.repository.path / "blog.yaml").unlink(missing_ok=True)
     team.cli("source", "update", "main", "--approval", "automatic")
-    team.push({"shop.yaml": stack_file("app:1"), "blog.yaml": None})
+    team.release("app:1")
     team.repository.commit({"shop.yaml": stack_file("app:2")})
     team.become("limited")
     team.act("", "Sync now", "app:2", lambda web: web.image == "app:2" and web.converged)
+
+
+def test_sync_of_a_directory_with_a_secret_undoes_a_change_by_hand(team, tmp_path):
+    (tmp_path / "key").write_text("hunter2")
+    web = "{image: 'app:1', command: [sleep, '3600'], secrets: [key]}"
+    (tmp_path / "wiki.yaml").write_text(f"services: {{web: {web}}}\nsecrets: {{key: {{file: ./key}}}}")
+    team.cli("source", "add", "local", "--dir", tmp_path)
+    team.cli("service", "scale", "wiki_web=0", "--override", "--detach")
+    team.become("admin")
+    team.act("stack/wiki", "Sync…", "0 -> 1", lambda _: team.node.services()["wiki_web"].replicas == 1)
 
 
 def test_link_in_a_notification_leads_to_the_log_of_the_failed_task(team, tmp_path):

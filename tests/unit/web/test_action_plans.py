@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused
+from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, SuspendSource
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
 from stackd.engine.admit.run_inputs import StartRun, StopRun
@@ -218,5 +219,39 @@ def test_plan_of_a_sync_names_no_stack_outside_the_users_limit():
         dashboard.caller = replace(ANN, limit=StackLimit(stacks=("shop",)))
         text = str((await dashboard.plan("sync")).lines)
         assert ("shop_web" in text, "blog" in text) == (True, False)
+
+    play(story)
+
+
+def test_sync_deploys_mounted_files_and_leaves_the_stacks_that_its_plan_says_must_wait():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("sync")
+        blog = {"blog.yaml": app(more="volumes: ['./site:/site:ro']"), "site/index.html": "hello"}
+        dashboard.source.commit(blog | {".stackd.yaml": "stacks: {shop: {approval: manual}}"})
+        spec = manager.service("shop_web").spec
+        assert "not yet: shop waits for an approval" in (await dashboard.plan("sync")).lines
+        await dashboard.run("sync")
+        assert ("blog" in manager.view.stacks, manager.service("shop_web").spec) == (True, spec)
+
+    play(story)
+
+
+def test_sync_after_staging_plans_the_promoted_commit_and_not_the_one_that_waits():
+    async def story(manager):
+        dashboard = Dashboard(manager)
+        staging = await PlannedSource(manager, "staging").add(environment="staging", suffix="-staging")
+        production = await dashboard.source.add(environment="production", after="staging", after_time_ns=HOUR)
+        production.commits = staging.commits
+        staging.commit({".env.staging": "", ".env.production": ""})
+        with pytest.raises(Refused, match="no commit has passed staging"):
+            await dashboard.plan("sync")
+        await staging.push({"shop.yaml": app("app:1")})
+        await asyncio.sleep(4000)
+        await production.sync()
+        await staging.push({"shop.yaml": app("app:2")})
+        await dashboard.scale()
+        assert "app:2" not in str((await dashboard.plan("sync")).lines)
+        await dashboard.run("sync")
+        assert manager.service("shop_web").settings.replicas == 1
 
     play(story)
