@@ -17,7 +17,7 @@ def shared_browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser
     with loopback_host() as host, pytest.MonkeyPatch.context() as patch:
         start = DashboardServer.start
         patch.setattr(DashboardServer, "start", lambda server: host.call(lambda: start(server)))
-        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter) as browser:
+        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter, more=("--hide-scrollbars",)) as browser:
             yield browser
 
 

@@ -13,10 +13,12 @@ from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.model import Certificate, Source
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.http.messages import HttpError
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
+from stackd.web.server import DashboardApp
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.jobs import scheduled
 from tests.support.clients.browser import Browser
@@ -135,6 +137,24 @@ def test_dashboard_shows_a_lost_connection_and_recovers_when_the_server_returns(
         server.start()
         browser.wait_for("late")
         browser.wait_for("live")
+
+
+def test_streams_are_opened_again_after_an_error_from_a_proxy(browser, monkeypatch):
+    serve, failing = DashboardApp.__call__, {"watch", "logs"}
+
+    async def fail_once(app, request):
+        if (name := request.head.path.rpartition("/")[2]) in failing:
+            failing.remove(name)
+            raise HttpError(503, "no server is available")
+        return await serve(app, request)
+
+    monkeypatch.setattr(DashboardApp, "__call__", fail_once)
+    cluster = a_recent_cluster(1)
+    cluster.run()
+    with running_dashboard(cluster, lines=["listening"]) as server:
+        browser.open(server.link(), "Overview")
+        browser.visit("stack/shop", "listening")
+        assert not failing
 
 
 def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:

@@ -16,7 +16,7 @@ from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, Re
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.model import ENTRY_LABEL, Source
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
-from stackd.engine.state.values import SYSTEM, SourceKind, Wait, WaitReason
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, Wait, WaitReason
 from stackd.manager.core.reply import accepted
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
@@ -43,7 +43,10 @@ def deploy(cluster, source, commit, stacks):
     about = {"source": source, "label": commit, "author": "Ann", "subject": SUBJECTS[commit]}
     parts = [cluster.deployment(*services, stack=name, objects=networks(name), **about) for name, services in stacks.items()]
     environment = DeployEnvironment(name=source, suffix=SUFFIXES[source]) if source in SUFFIXES else parts[0].environment
-    reply = cluster.submit(replace(parts[0], stacks=tuple(one.stacks[0] for one in parts), environment=environment))
+    principal = Principal(kind=PrincipalKind.SOURCE, name=source)
+    reply = cluster.submit(
+        replace(parts[0], principal=principal, stacks=tuple(one.stacks[0] for one in parts), environment=environment)
+    )
     cluster.submit(ReportSource(name=source, seen=commit, revision=accepted(reply).revision))
     cluster.rounds(20, SECOND)
 
@@ -185,9 +188,10 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
         for (width, height), scheme in itertools.product(((1280, 900), (390, 844)), ("light", "dark")):
             browser.resize(width, height)
             browser.prefer(scheme)
-            browser.screenshot(tmp_path / f"{name}-{width}-{scheme}.png", whole=name not in ("overview", "dialog"))
+            browser.screenshot(tmp_path / f"{name}-{width}-{scheme}.png", whole=name != "dialog")
             found.extend((name, width, scheme, one) for one in browser.run(serious))
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), (name, width)
+        browser.resize(1280)
 
     with running_dashboard(a_cluster(stacks), lines=["listening on port 80"]) as server:
         browser.open(server.link(), f"Stacks {stacks}")
@@ -195,6 +199,11 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
         for view, text in views.items():
             browser.visit(view, text)
             check(view.partition("/")[0] or "overview")
+        if stacks == 200:
+            assert len(browser.run(TEXTS % ".stack h3")) == 22
+            browser.activate("Show all 198")
+            browser.wait_for("shop-staging")
+            assert browser.run("scrollTo(0, 3000); document.querySelector('.home').getBoundingClientRect().top") >= 0
         if stacks == 8:
             server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), outline=("a long line " * 20,))
             browser.visit("", "Stacks")

@@ -99,7 +99,7 @@ function updateTitle() {
 
 function header(current) {
   return [
-    h('a.home', { href: '#/', title: 'Cluster ' + cluster().cluster_id }, 'stackd ', h('b', {}, clusterName())),
+    h('a.home', { href: '#/', title: 'Cluster ' + cluster().cluster_id }, h('span', {}, 'stackd '), h('b', {}, clusterName())),
     h(
       'nav',
       { 'aria-label': 'Views' },

@@ -3,9 +3,11 @@
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
 import { filterMenus, sourcePasses, stackPasses } from './filters.js';
-import { ago, badge, duration, labelled, revisionOf, squares } from './format.js';
+import { ago, badge, duration, labelled, revisionOf, showAllButton, squares } from './format.js';
 import { deploymentLink } from './links.js';
 import { slotsByService, state } from './store.js';
+
+const ROWS_SHOWN = 10; // so that the stacks without an environment stay within reach
 
 /** Return the names of the sources that a commit passes on its way to the source `name`, ending with that one. */
 function wayTo(name) {
@@ -128,7 +130,7 @@ const runsEarlierVersion = (stack, service) =>
   (stack.sync !== 'synced' && service.rollout?.state === 'rollback_completed') ||
   [...(slotsByService.get(service.name)?.values() ?? [])].flat().some((task) => task.state === 'running' && !task.current);
 
-export function stacksSection() {
+export function stacksSection(ui) {
   const stacks = [...state.stacks.values()]
     .filter(stackPasses)
     .sort((a, b) => isUnwell(b) - isUnwell(a) || a.name.localeCompare(b.name, [], { numeric: true }));
@@ -141,15 +143,16 @@ export function stacksSection() {
     'section',
     { key: 'stacks', 'aria-label': 'Stacks' },
     h('div.bar', {}, h('h2', {}, 'Stacks ', h('span.muted', {}, amount)), filterMenus('environment', 'source', 'health')),
-    staged.length > 0 && matrix(staged, cell),
+    staged.length > 0 && matrix(ui, staged, cell),
     others.length > 0 && h('div.stacks.tiles', { key: 'others' }, staged.length > 0 && h('p.muted', {}, 'No environment'), others.map(cell)),
     !stacks.length && state.stacks.size > 0 && h('p', { key: 'none' }, 'No stack matches. ', h('a', { href: '#/' }, 'Clear the filters')),
   );
 }
 
-function matrix(stacks, cell) {
+function matrix(ui, stacks, cell) {
   const ordered = stacks.toSorted((a, b) => wayTo(a.source).length - wayTo(b.source).length);
   const environments = [...new Set(ordered.map((stack) => stack.environment))];
+  const rows = [...Map.groupBy(stacks, baseName)];
   const row = ([name, own]) =>
     h('tr', { key: name }, environments.map((one) => h('td', { key: one }, own.filter((stack) => stack.environment === one).map(cell))));
   return h(
@@ -159,8 +162,9 @@ function matrix(stacks, cell) {
       'table',
       { style: { '--columns': environments.length } },
       h('thead', {}, h('tr', {}, environments.map((name) => h('th', { scope: 'col' }, name)))),
-      h('tbody', {}, [...Map.groupBy(stacks, baseName)].map(row)),
+      h('tbody', {}, (ui.open.has('matrix') ? rows : rows.slice(0, ROWS_SHOWN)).map(row)),
     ),
+    rows.length > ROWS_SHOWN && showAllButton(ui, 'matrix', stacks.length),
   );
 }
 

@@ -3,8 +3,8 @@
 import { actionButton } from './actions.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
-import { eventLabel, shortenHashes } from './events.js';
-import { ago, authorOf, badge, clock, duration, plural, principalName, serviceLink, shortHash, table, withCode } from './format.js';
+import { eventText, shortenHashes } from './events.js';
+import { ago, authorOf, badge, clock, duration, plural, principalName, serviceLink, shortHash, showAllButton, table, withCode } from './format.js';
 import { deploymentLink, forgeLink } from './links.js';
 import { field } from './problems.js';
 import { loaded } from './requests.js';
@@ -21,7 +21,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
   if (!history) return h('p.loading', {}, 'Loading…');
   const revision = recent ?? find(history.items ?? []);
   const sources = pipelines().find((one) => one.includes(source));
-  const present = sources && h('section', { key: 'now' }, h('h2', {}, 'Running now'), h('div.pipelines', {}, pipeline(sources)));
+  const present = sources && h('section', { key: 'now' }, h('h2', {}, 'The source now'), h('div.pipelines', {}, pipeline(sources)));
   const approve = commit && source?.awaits.startsWith(commit) && actionButton('approve', { source: name, commit: source.awaits });
   if (!revision)
     return [
@@ -41,13 +41,15 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
     h(
       'div.columns.even',
       { key: 'deployment' },
-      h('div', {}, facts(revision), failures(revision), revision.id && changes(revision)),
+      h('div', {}, facts(ui, revision), failures(revision), revision.id && changes(revision)),
       h('div', {}, revision.id && timeline(revision), present),
     ),
   ];
 }
 
-function facts(revision) {
+const STACKS_SHOWN = 12;
+
+function facts(ui, revision) {
   const stackLink = (name, i) => [i > 0 && ', ', state.stacks.has(name) ? h('a', { href: '#/stack/' + name }, name) : name];
   const rows = {
     Result: revision.message && withCode(shortenHashes(revision.message)),
@@ -58,7 +60,10 @@ function facts(revision) {
     Undoes: deploymentLink({ source: revision.source, commit: revision.back_from }),
     [revision.id ? 'Started' : 'Seen']: ago(revision.deployed_at),
     Duration: revision.duration_seconds != null && duration(revision.duration_seconds),
-    Stacks: revision.stacks.length > 0 && revision.stacks.map(stackLink),
+    Stacks: revision.stacks.length > 0 && [
+      (ui.open.has('stacks') ? revision.stacks : revision.stacks.slice(0, STACKS_SHOWN)).map(stackLink),
+      revision.stacks.length > STACKS_SHOWN && [' ', showAllButton(ui, 'stacks', revision.stacks.length)],
+    ],
     'Left waiting': revision.left.length > 0 && revision.left.map(stackLink),
   };
   return h('dl.facts', {}, Object.entries(rows).map(([name, value]) => value && [h('dt', {}, name), h('dd', {}, value)]));
@@ -102,7 +107,7 @@ function phases(list) {
   const total = list.reduce((sum, phase) => sum + phase.seconds, 0);
   const bar = ({ name, seconds }) =>
     h('div', {}, PHASES[name] ?? name, h('span', {}, `${seconds} s`), h('span.gauge', { style: { '--share': `${(100 * seconds) / total}%` } }));
-  return total > 0 && h('div.gauges.spaced', {}, list.map(bar));
+  return total > 0 && h('div.gauges.phases', {}, h('h3', {}, 'Time by phase'), list.map(bar));
 }
 
 /** Render a deployment's start and end, and between them the events of its services that are still among the latest. */
@@ -121,7 +126,7 @@ function timeline(revision) {
       'ol.timeline',
       {},
       step(start, 'Started by ', principalName(revision.principal)),
-      events.map((event) => step(event.at, h('b', {}, event.subject), ' ', eventLabel(event), ' ', h('span.muted', {}, shortenHashes(event.message)))),
+      events.map((event) => step(event.at, h('b', {}, event.subject), ' ', eventText(event))),
       end && step(end, badge(revision.result)),
     ),
     phases((revision.phases ?? []).filter((phase) => phase.seconds)),

@@ -81,3 +81,9 @@ export function eventsView(ui) {
     ),
   ];
 }
+
+/** The kinds of events whose message gives only a reason or a detail. */
+const NEEDS_LABEL = /^(canary|run|job)\.|\.(suspended|down|error)$/;
+
+/** Return what happened to an event's subject, in one phrase. */
+export const eventText = (event) => (NEEDS_LABEL.test(event.kind) ? eventLabel(event) + ': ' : '') + shortenHashes(event.message);

@@ -92,17 +92,25 @@ export const labelled = (status, ...text) => h('span.labelled', {}, icon(status)
 export const serviceLink = (name, text = name) =>
   state.services.has(name) ? h('a', { href: `#/stack/${state.services.get(name).stack}/${name}` }, text) : text;
 
-/** Render a table that scrolls sideways on a narrow screen, or nothing if it has no rows. */
+/** Render the button that unfolds a shortened list. The list is unfolded while `ui.open` has its `id`. */
+export const showAllButton = (ui, id, count) =>
+  h(
+    'button.plain',
+    { key: 'all ' + id, type: 'button', 'aria-expanded': String(ui.open.has(id)), onclick: () => ui.toggle(id) },
+    ui.open.has(id) ? 'Show fewer' : `Show all ${count}`,
+  );
+
+/** Render a table, or nothing if it has no rows. On a phone, each row becomes a list of labelled values. */
 export const table = (headings, rows) =>
   rows.length > 0 &&
   h(
     'div.scroll',
     { tabindex: 0 },
     h(
-      'table',
+      'table.records',
       {},
       h('thead', {}, h('tr', {}, headings.map((text) => h('th', { scope: 'col' }, text)))),
-      h('tbody', {}, rows.map((cells) => h('tr', {}, cells.map((cell) => h('td', {}, cell))))),
+      h('tbody', {}, rows.map((cells) => h('tr', {}, cells.map((cell, at) => h('td', { 'data-label': headings[at] }, cell))))),
     ),
   );
 

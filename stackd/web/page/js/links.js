@@ -13,7 +13,7 @@ export const deploymentLink = (revision) =>
 
 /** Render a link to a web page, or plain text for any other kind of URL. */
 export const externalLink = (url, text = url) =>
-  /^https?:/.test(url) ? h('a', { href: url, target: '_blank', rel: 'noreferrer' }, text, ' ↗') : h('span', {}, text);
+  /^https?:/.test(url) ? h('a', { href: url, target: '_blank', rel: 'noreferrer' }, text, '\u00a0↗') : h('span', {}, text);
 
 /** Render a link to a commit on its git host, at the path that GitHub, GitLab, Gitea and Forgejo share. */
 export function forgeLink({ source: name, commit }) {

@@ -3,11 +3,11 @@
 import { actionButton } from './actions.js';
 import { sourcesSection, stacksSection } from './delivery.js';
 import { h } from './dom.js';
-import { eventLabel, shortenHashes } from './events.js';
+import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
 import { clusterStatus, failedReleases, isRolling, problemCard, problemsOf, releaseCard } from './problems.js';
 import { cluster, now, state } from './store.js';
-import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, squares, versions } from './format.js';
+import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions } from './format.js';
 
 const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the others
 
@@ -41,7 +41,7 @@ export function overviewView(ui) {
         cards(ui, 'Warnings', problemsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),
       ),
-      h('div.delivery', {}, sourcesSection(), stacksSection()),
+      h('div.delivery', {}, sourcesSection(), stacksSection(ui)),
       latest(),
     ),
   ];
@@ -59,12 +59,7 @@ function cards(ui, title, items, card) {
       { key: title, 'aria-label': title },
       h('h2', {}, title),
       (isOpen ? items : items.slice(0, CARDS_SHOWN)).map((item) => card(item)),
-      items.length > CARDS_SHOWN &&
-        h(
-          'button.plain',
-          { key: 'more', type: 'button', 'aria-expanded': String(isOpen), onclick: () => ui.toggle(title) },
-          isOpen ? 'Show fewer' : `Show all ${items.length}`,
-        ),
+      items.length > CARDS_SHOWN && showAllButton(ui, title, items.length),
     )
   );
 }
@@ -75,7 +70,7 @@ const NOTABLE_EVENTS = /^(revision|rollout|canary|node|service|source)\.(?!super
 function latest() {
   const events = [...state.events.values()]
     .filter((event) => NOTABLE_EVENTS.test(event.kind) && !event.message.startsWith('spec '))
-    .slice(-6)
+    .slice(-5)
     .reverse();
   return h(
     'section.latest',
@@ -94,9 +89,8 @@ function latest() {
             {},
             h('b', {}, shortenHashes(event.subject)),
             ' ',
-            event.message.startsWith(eventLabel(event)) ? '' : eventLabel(event).replace('service changed', 'changed'),
-            ' ',
-            h('span.muted', {}, shortenHashes(event.message), ' (', principalName(event.principal), ')'),
+            eventText(event),
+            !event.principal.startsWith('system:') && h('span.muted', {}, ` (${principalName(event.principal)})`),
           ),
         ),
       ),

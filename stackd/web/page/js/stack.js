@@ -163,7 +163,7 @@ function cause(names) {
             h(
               'li',
               {},
-              h('span', {}, change.field || `${change.action} ${change.service}`),
+              h('span', {}, change.field ? `${change.service} ${change.field}` : `${change.action} ${change.service}`),
               field(change),
               change.file && h('code.muted', {}, `${change.file}:${change.line}`),
             ),
@@ -176,7 +176,7 @@ function cause(names) {
 function slots(ui, service, named) {
   const list = [...(slotsByService.get(service.name) ?? [])];
   return h(
-    'section',
+    'section.service',
     { key: service.name },
     h(
       'h2',
@@ -189,8 +189,8 @@ function slots(ui, service, named) {
       (cluster().newer_images ?? []).some((newer) => newer.services.includes(service.name)) &&
         h('span.newer', {}, ' (a newer image is available for this tag)'),
     ),
+    named && runButton(service),
     service.runs && runTimes(service.runs),
-    named && h('p.actions', {}, runButton(service)),
     h(
       'div.scroll',
       { tabindex: 0, hidden: !list.length },
