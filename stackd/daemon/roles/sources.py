@@ -23,6 +23,7 @@ from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
+from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.git_source import GitLocation, GitSource
@@ -235,6 +236,7 @@ class SourceController:
             raise Unavailable(
                 "source.starting", "this manager has not started polling git and directory sources yet", hint="try again"
             )
+        earlier = {row.id for row in revisions_of(self._writer.view, source)}
         for may_repeat in (managing_source(self._writer.view) is not None, False):
             await self._reconcile_pollers(self._writer)
             try:
@@ -249,6 +251,9 @@ class SourceController:
             except Unavailable as error:  # a cluster file that changes the allowlist restarts its own poller
                 if error.code != "source.changing" or not may_repeat:
                     raise
+            deployed = {row.label for row in revisions_of(self._writer.view, source) if row.id not in earlier}
+            if precondition is not None and precondition.commit in deployed:
+                break  # the plan has been carried out, so a repetition would find it stale
         return None
 
     def last_polls(self) -> Mapping[str, Instant]:

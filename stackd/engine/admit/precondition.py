@@ -13,6 +13,9 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import DeployRevision, Input
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
+from stackd.spec.stack import ServiceMode
+
+_ON_EVERY_NODE = (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB)
 
 
 class StalePlan(Refused):
@@ -24,7 +27,7 @@ class StalePlan(Refused):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subject:
-    """The stacks that a plan is about: the named ones, those of `source`, and those with a task on `node`."""
+    """The stacks that a plan is about: the named ones, those of `source`, and those that have or may get a task on `node`."""
 
     stacks: tuple[str, ...] = ()
     source: str = ""
@@ -61,9 +64,10 @@ class Precondition:
 
 
 def _basis(view: View, subject: Subject) -> object:
-    tasks = view.tasks_of_node(NodeId(subject.node)) if subject.node else ()
+    tasks = (*view.tasks_of_node(NodeId(subject.node)), *view.waiting_tasks()) if subject.node else ()
     placed = {task.id: task.service_id for task in tasks}
     names = {*subject.stacks, *(row.stack for row in map(view.services.get, placed.values()) if row is not None)}
+    names.update(row.stack for row in view.services.values() if subject.node and row.settings.mode in _ON_EVERY_NODE)
     names.update(row.name for row in view.stacks.values() if subject.source and row.owner.source == subject.source)
     return (
         placed,

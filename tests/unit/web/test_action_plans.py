@@ -255,3 +255,16 @@ def test_sync_after_staging_plans_the_promoted_commit_and_not_the_one_that_waits
         assert manager.service("shop_web").settings.replicas == 1
 
     play(story)
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_activation_is_refused_if_a_new_stack_would_start_on_the_node(mode):
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("activate")
+        other = await PlannedSource(manager, "other").add()
+        other.commit({"blog.yaml": app(more=f"deploy: {{mode: {mode}}}")})
+        dashboard.before_write(other.sync)
+        with pytest.raises(StalePlan):
+            await dashboard.run("activate")
+
+    play(story)
