@@ -200,8 +200,7 @@ class VolumeBackupRunner:
                 assert folder is not None
                 folder.with_name(_STAGING).mkdir(exist_ok=True)
                 report("restoring the snapshot")
-                await _restore_into(restic, order.snapshot, folder)
-                size = await asyncio.to_thread(_size_of_files, folder)
+                size = await _restore_into(restic, order.snapshot, folder)
                 if order.over:
                     await self._exchange(order.over, folder, report, keep)
                 else:
@@ -280,8 +279,8 @@ def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> Bac
     )
 
 
-async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
-    """Replace an empty directory with a snapshot's content, including the top directory's owner and mode."""
+async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> int:
+    """Replace an empty directory with a snapshot's content, including the top directory's owner and mode. Return its size."""
     staging = folder.with_name(_STAGING)
     for stale in list(staging.iterdir()):
         await asyncio.to_thread(shutil.rmtree, stale, ignore_errors=True)
@@ -292,6 +291,7 @@ async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
     folder.rmdir()
     found[0].rename(folder)
     staging.rmdir()
+    return await asyncio.to_thread(_size_of_files, folder)
 
 
 def _size_of_files(folder: Path) -> int:

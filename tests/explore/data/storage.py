@@ -74,6 +74,7 @@ class MemoryTarget:
         if name not in self.stored:
             raise failure("no matching ID found")
         folder.volume.rows = self.stored[name].rows
+        return len(folder.volume.rows)
 
 
 class _Folder(NamedTuple):
