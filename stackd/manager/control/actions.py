@@ -40,7 +40,7 @@ from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
-from stackd.manager.deploy.revisions import RevisionHandlers
+from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.plan_text import outline
 from stackd.manager.sources.planner import SourcePlanner
@@ -109,11 +109,18 @@ class ActionHandlers:
         return _Planned(plan, partial(writer.execute, *commands))
 
     def _plan_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> _Planned:
-        preview = self._revisions.preview(request)
+        view, preview = self._writer.view, self._revisions.preview(request)
         target, lines = preview.target, tuple(_rollback_lines(preview))
-        precondition = Precondition.of(self._writer.view, Subject(source=target.source, stacks=target.stacks))
+        precondition = Precondition.of(view, Subject(source=target.source, stacks=target.stacks))
         plan = CommandPlan(lines=lines, digest=effect_digest(target.id, preview.latest, lines))
-        return _Planned(plan, partial(self._revisions.roll_back_if, precondition, request, caller))
+        rollback = plan_rollback(view, request)
+        command = replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
+
+        async def write() -> None:
+            await self._revisions.fetch_contents(rollback)
+            await ConditionalWriter(self._writer, precondition).execute(command)
+
+        return _Planned(plan, write)
 
     async def _plan_sync(self, name: str, caller: Caller, *, prunes: bool) -> _Planned:
         plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, approve_prune=prunes), caller)

@@ -24,7 +24,6 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.precondition import Precondition
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
 from stackd.engine.slots.job_attempts import is_finishing
@@ -114,11 +113,6 @@ class RevisionHandlers:
 
     @handles(ROLLBACK_REVISION)
     async def roll_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
-        return await self.roll_back_if(None, request, caller)
-
-    async def roll_back_if(
-        self, precondition: Precondition | None, request: RollbackRevisionRequest, caller: Caller
-    ) -> RollbackRevisionResponse:
         """Redeploy all stacks of an earlier deployment, by default the last one that converged.
 
         Raises NotFound("revision.unknown"), Refused if its stack definitions are no longer stored or most stacks would be
@@ -137,7 +131,7 @@ class RevisionHandlers:
         left = _current_commit(view, target.source)
         command = msgspec.structs.replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
         await self.fetch_contents(rollback)
-        reply = accepted(*await self._writer.submit_all((command,), precondition))
+        reply = accepted(await self._writer.submit(command))
         revision = self._view.revisions.get(reply.revision) or target
         return RollbackRevisionResponse(
             revision=revision_view(view, revision),
