@@ -10,13 +10,14 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from stackd.base.formatting import format_exact_size
 from stackd.spec.plain.docker import file_keys
 from stackd.spec.plain.key import Section
 from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.takeover.container_types import NETWORK, PROJECT, Config, Container, Engine, HostConfig, MountPoint
 from stackd.takeover.names import KeyAllocator, folder_of
 from stackd.takeover.result import Body, ImportedStack, Note, non_empty
-from stackd.takeover.service import cpus_text, environment_of, healthcheck_body, size_text
+from stackd.takeover.service import cpus_text, environment_of, healthcheck_body
 
 _COMPOSE = "com.docker.compose."
 
@@ -191,10 +192,10 @@ def _address(host_ip: str) -> str:
 def _resources(host: HostConfig) -> Body:
     limits = non_empty(
         cpus=cpus_text(host.nano_cpus),
-        memory=size_text(host.memory),
+        memory=format_exact_size(host.memory),
         pids=host.pids_limit if host.pids_limit > 0 else None,
     )
-    return non_empty(limits=limits, reservations=non_empty(memory=size_text(host.memory_reservation)))
+    return non_empty(limits=limits, reservations=non_empty(memory=format_exact_size(host.memory_reservation)))
 
 
 def _restart(host: HostConfig) -> Body:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from stackd.base.formatting import format_exact_size
 from stackd.base.time import SECOND, Duration
 from stackd.spec.docker.api_object import ApiObject, Key, marked_fields
 from stackd.spec.docker.body import IMAGE_LABEL
@@ -214,7 +215,7 @@ def _amounts(amounts: Amounts) -> Body:
     discrete = [one.discrete for one in amounts.generic_resources]
     return non_empty(
         cpus=cpus_text(amounts.nano_cpus),
-        memory=size_text(amounts.memory_bytes),
+        memory=format_exact_size(amounts.memory_bytes),
         pids=amounts.pids or None,
         generic_resources=[
             {"discrete_resource_spec": {"kind": one.kind, "value": one.value or 0}} for one in discrete if one is not None
@@ -224,14 +225,6 @@ def _amounts(amounts: Amounts) -> Body:
 
 def cpus_text(nano_cpus: int) -> str | None:
     return f"{nano_cpus / SECOND:.9f}".rstrip("0").rstrip(".") if nano_cpus else None
-
-
-def size_text(size_bytes: int) -> str | None:
-    """Format a size in the largest unit that represents it exactly."""
-    for shift, unit in ((30, "G"), (20, "M"), (10, "K")):
-        if size_bytes and size_bytes % (1 << shift) == 0:
-            return f"{size_bytes >> shift}{unit}"
-    return str(size_bytes) if size_bytes else None
 
 
 def _restart(policy: Restart) -> Body:
