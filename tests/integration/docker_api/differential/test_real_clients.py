@@ -6,7 +6,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -49,7 +48,7 @@ def test_second_run_of_a_playbook_changes_no_more_than_on_swarm(servers, tmp_pat
     (tmp_path / "play.yml").write_text(PLAYBOOK)
 
     def changed_by_second_run(api):
-        command = ["ansible-playbook", "-e", f"ansible_python_interpreter={sys.executable}", tmp_path / "play.yml"]
+        command = ["ansible-playbook", tmp_path / "play.yml"]
         environment = {**os.environ, "DOCKER_HOST": f"unix://{api.path}", "HOME": str(tmp_path), "LC_ALL": "C.UTF-8"}
         try:
             for _ in range(2):
