@@ -8,10 +8,10 @@ from __future__ import annotations
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.slots import Slot, is_live, node_matches
 from stackd.engine.slots.task_moves import drains_start_first
 from stackd.engine.slots.versions import earlier_version, has_lasted, has_worked
-from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
@@ -26,6 +26,8 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
     if rollout is None or version is None or slots.wanted.is_up_to_date(task):
         return slots
     own = slots.at_version(version, task.revision)
+    if not _may_fill(own, slot_key(task)):
+        return slots
     if rollout.state in PAUSED:
         return own
     if rollout.state is not RolloutState.UPDATING or version.is_unproven:
@@ -66,7 +68,13 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
         return slots
     if slots.fallback is None:
         slots.fallback = _at_working_version(slots, slots.service.previous)
-    return slots.fallback
+    return slots.fallback if _may_fill(slots.fallback, slot.key) else slots
+
+
+def _may_fill(version: SlotSet, key: SlotKey) -> bool:
+    """Return False for a global service's slot on a node that the version's constraints exclude."""
+    _, node_id = key
+    return not node_id or node_matches(version.draft, version.wanted.spec, node_id)
 
 
 def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSet:

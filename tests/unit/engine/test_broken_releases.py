@@ -270,3 +270,14 @@ def test_upgrade_alone_does_not_change_the_order_of_a_drain():
     shop.submit(RaiseLevel(level=7))
     shop.maintain(1)
     assert shop.lowest == 0
+
+
+def test_paused_global_release_puts_no_earlier_version_on_a_node_that_it_excludes():
+    narrow = a_spec(placement=Placement(constraints=("node.hostname != host1",)))
+    shop = Shop(spec=narrow, extra={"mode": ServiceMode.GLOBAL}, order=START_FIRST)
+    shop.spec = a_spec()
+    shop.release("sick")
+    assert shop.view.rollouts[shop.service().id].state is RolloutState.PAUSED
+    assert shop.images() == ["v1", "v1"]
+    shop.release("v2")
+    assert shop.images() == ["v2"] * 3
