@@ -52,6 +52,8 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
         _finish_moves(slots, slot)
     _evict(slots, slot)
     _restart_ended(slots, slot)
+    if slots.service.settings.mode is ServiceMode.REPLICATED and len(slot.live) == 1:
+        _finish_moves(slots, slot)  # the loss of the old task ends its replacement's probation
     if slots.service.one_off is None or not slots.service.one_off.awaits_client:
         _start_due(slots, slot)
 

@@ -33,10 +33,12 @@ def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
 
 
 def consecutive_failures(view: View, slot: Slot, task: Task) -> list[Task]:
-    """Return the consecutive failed tasks of the same spec that precede `task` in its slot, oldest first."""
+    """Return the consecutive failed tasks of the same spec that precede `task` in its slot, oldest first. Records that
+    are about to be deleted are skipped, so that their deletion changes nothing.
+    """
     failed: list[Task] = []
     for other in reversed(slot.tasks):
-        if other.id == task.id or other.version > task.version:
+        if other.id == task.id or other.version > task.version or other.desired is TaskState.REMOVE:
             continue
         if view.status_of(other.id).state not in (TaskState.FAILED, TaskState.REJECTED) or other.spec != task.spec:
             break

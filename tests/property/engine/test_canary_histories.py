@@ -74,7 +74,7 @@ def play(seed):
     assert set(cluster.images()) == {"last"}
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 300), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(4), (29, 117, 136, 149), pytest.param(range(4, 300), marks=pytest.mark.long)])
 def test_random_commands_during_canaries_keep_the_invariants_and_converge(seeds):
     for seed in seeds:
         play(seed)
