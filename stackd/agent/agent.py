@@ -67,7 +67,7 @@ class Agent:
         self._archive = LogArchive(host.log_archive, clock) if host.log_archive else None
         heartbeat_due = asyncio.Event()
         mesh = host.mesh or RoutingMeshNode()
-        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set)
+        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.dashboard)
         self._networking = NodeNetworking(executor.networks, mesh, ingress, host.monitor)
         self._describer = NodeDescriber(
             node_id,

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.agent.dashboard_socket import DashboardSocket
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
@@ -35,10 +36,14 @@ class IngressNode:
     """
 
     def __init__(
-        self, networks: NetworkBackend, access_log: Path | None = None, report_now: Callable[[], None] = lambda: None
+        self,
+        networks: NetworkBackend,
+        access_log: Path | None = None,
+        report_now: Callable[[], None] = lambda: None,
+        dashboard: DashboardSocket | None = None,
     ) -> None:
         self._report_now = report_now
-        self._networks = networks
+        self._host = _ProxyHost(networks, dashboard)
         self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
 
@@ -74,7 +79,7 @@ class IngressNode:
         """
         if self._proxy is None:
             report = partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_now)
-            self._proxy = IngressReconciler(_ProxyHost(self._networks), self._access_log, report)
+            self._proxy = IngressReconciler(self._host, self._access_log, report)
             self._proxy.open()
         self._proxy.submit(message)
 
@@ -85,20 +90,22 @@ class IngressNode:
 
     async def remove(self) -> None:
         """Stop the ingress proxy and remove its state. Used when the node leaves its cluster."""
-        proxy = self._proxy or IngressReconciler(_ProxyHost(self._networks))
+        proxy = self._proxy or IngressReconciler(self._host)
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
         """Stop supervising the ingress proxy process, and leave it running."""
         if self._proxy is not None:
             await asyncio.to_thread(self._proxy.close)
+        self._host.serve_dashboard(is_wanted=False)
 
 
 class _ProxyHost:
     """The network namespace and port operations that the supervisor of the ingress proxy needs from this host."""
 
-    def __init__(self, networks: NetworkBackend) -> None:
+    def __init__(self, networks: NetworkBackend, dashboard: DashboardSocket | None) -> None:
         self._networks = networks
+        self._dashboard = dashboard
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._networks.connect_proxy(attachments)
@@ -118,6 +125,10 @@ class _ProxyHost:
         for folder in proxy_namespace.orphans():
             end(folder)
             proxy_namespace.remove_proxy_dir(folder)
+
+    def serve_dashboard(self, *, is_wanted: bool) -> None:
+        if self._dashboard is not None:
+            (self._dashboard.open if is_wanted else self._dashboard.close)()
 
     def port_owner(self, port: int) -> str:
         return describe_port_holder("tcp", port)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from stackd.agent.dashboard_socket import DashboardSocket
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.offline.mode import OfflineSettings
 from stackd.agent.routing_mesh import RoutingMeshNode
@@ -43,6 +44,7 @@ class HostOptions(NamedTuple):
     """The directory that keeps the logs of removed tasks."""
     offline: OfflineSettings | None = None
     """With this and `monitor`, the node looks after its tasks while it has no leader."""
+    dashboard: DashboardSocket | None = None
 
 
 NO_MEMBERSHIP = MembershipHooks()

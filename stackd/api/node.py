@@ -149,6 +149,9 @@ class Invitation(Message, frozen=True, kw_only=True):
 
     url: str
     role: str
+    id: str = ""
+    not_stored: str = ""
+    """The reason why the link exists only in this daemon's memory, if it does."""
 
     def __repr__(self) -> str:
         return f"Invitation(role={self.role!r})"

@@ -386,6 +386,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     log_retention_seconds: int = 0
     log_max_bytes: int = 0
     name: str = ""
+    dashboard_url: str = ""
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

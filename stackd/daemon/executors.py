@@ -121,6 +121,11 @@ def import_executor(options: UpOptions, identity: Identity | None) -> None:
     import_serially(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
 
 
+def executor_dir(identity: Identity, data_dir: Path) -> Path:
+    """Return the directory in which this node's executor keeps its state."""
+    return data_dir / ("docker" if identity.executor == DOCKER else "process")
+
+
 def build_executor(identity: Identity, data_dir: Path) -> Executor:
     """Create the component that runs this node's tasks, as Docker containers or as host processes. Only the chosen one is
     imported.
@@ -128,7 +133,7 @@ def build_executor(identity: Identity, data_dir: Path) -> Executor:
     if identity.executor == DOCKER:
         from stackd.agent.executor.docker import DockerExecutor
 
-        return DockerExecutor(identity.docker_host, data_dir / "docker", hidden=data_dir)
+        return DockerExecutor(identity.docker_host, executor_dir(identity, data_dir), hidden=data_dir)
     from stackd.agent.executor.process import ProcessExecutor
 
-    return ProcessExecutor(data_dir / "process", hidden=data_dir)
+    return ProcessExecutor(executor_dir(identity, data_dir), hidden=data_dir)

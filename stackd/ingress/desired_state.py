@@ -86,6 +86,8 @@ class IngressRoute(Record):
     status: int = 0
     cell: RouteCell | None = None
     """Replaces `path` and `match` in lookups. Only nodes with LEVEL_7_SPECS know it."""
+    is_dashboard: bool = False
+    """Sends the requests to the node's daemon. An older node sees a route without tasks, and answers 503."""
 
     @property
     def name(self) -> str:
@@ -111,6 +113,11 @@ def route_key(host: str, path: str, match: PathMatch) -> str:
     keys.
     """
     return f"{host}{path}{'?' if match is PathMatch.EXACT else ''}"
+
+
+def dashboard_route(host: str) -> IngressRoute:
+    """Return the route for all paths of the dashboard's host name. Like any exact name, it takes precedence over a wildcard."""
+    return IngressRoute(host=host, path="/", service="(dashboard)", port=1, secure=True, is_dashboard=True)
 
 
 def deleted_route(key: str) -> IngressRoute:
@@ -176,6 +183,10 @@ class NodeIngress(Record, tag="node-entry"):
     by_tls: bool = False
     settings: IngressSettings = IngressSettings()
     is_continued: bool = False
+
+    @property
+    def dashboard_host(self) -> str:
+        return next((site.host for site in self.sites if site.is_dashboard), "")
 
 
 NO_INGRESS = NodeIngress(ports=None)

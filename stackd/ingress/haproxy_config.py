@@ -61,6 +61,9 @@ SOCKET = "proxy.sock"
 CHROOT = "empty"
 """Name of the directory that HAProxy chroots into."""
 
+DASHBOARD_SOCKET = "dashboard.sock"
+"""Name of the daemon's socket in that directory."""
+
 COUNTERS = "counters"
 """Name of the stick table that counts the responses of each route."""
 

@@ -136,6 +136,8 @@ class HaproxyRuntime:
             if self._pems.get(host) is not pem and self._rejected.get(host) != pem:
                 self._try_put_certificate(host, pem)
         self._pems = chains
+        if dashboard := wanted.dashboard_host:
+            self._confine(host for host, pem in chains.items() if host != dashboard and _mentions(pem, dashboard))
         state = self._state
         busy = {*(backend for backend, names in state.servers.items() if names), *(backend for backend, _ in state.draining)}
         certified = state.fingerprints.keys() & chains.keys()
@@ -251,6 +253,17 @@ class HaproxyRuntime:
             listed = set(self._list_certificates(CERTIFICATES))
             taken = [host for host in batch if host.replace("*", _WILDCARD) in listed]
             self._state.fingerprints |= {host: fingerprint_of(chains[host]) for host in taken}
+
+    def _confine(self, hosts: Iterable[str]) -> None:
+        """Present each host's certificate only for their own name. HAProxy otherwise presents one for every name in it."""
+        if loaded := [host for host in hosts if host in self._state.fingerprints]:
+            crt_list = f"{self._folder}/{CERTIFICATES}"
+            lines = self._send(f"show ssl crt-list {crt_list}").splitlines()
+            for host in loaded:
+                if (line := f"{self._path(host)} {host}") not in lines:
+                    self._expect(
+                        f"del ssl crt-list {crt_list} {self._path(host)}; add ssl crt-list {crt_list} <<\n{line}\n", "Success"
+                    )
 
     def _try_put_certificate(self, host: str, pem: bytes) -> None:
         """Load one TLS certificate into HAProxy. A rejection is only logged, so that it doesn't block other hosts."""
@@ -398,12 +411,22 @@ def _describe_failure(sites: Sequence[IngressRoute], reason: str) -> str:
 @lru_cache(4096)
 def fingerprint_of(pem: bytes) -> str:
     """Return the SHA-1 fingerprint of the first certificate in `pem`, in HAProxy's format, or "" if there is none."""
+    content = _first_certificate(pem)
+    return hashlib.sha1(content, usedforsecurity=False).hexdigest().upper() if content else ""
+
+
+@lru_cache(4096)
+def _mentions(pem: bytes, host: str) -> bool:
+    """Return True if the first certificate in `pem` may be for `host`, in any of the text encodings of X.509."""
+    return host.encode() in _first_certificate(pem).replace(b"\0", b"").lower()
+
+
+def _first_certificate(pem: bytes) -> bytes:
     found = _PEM.search(pem)
     try:
-        content = base64.b64decode(found[1]) if found else b""
+        return base64.b64decode(found[1]) if found else b""
     except binascii.Error:
-        return ""
-    return hashlib.sha1(content, usedforsecurity=False).hexdigest().upper() if content else ""
+        return b""
 
 
 def _parse_map(text: str) -> dict[str, str]:

@@ -214,6 +214,8 @@ def _protocol(target: IngressRoute | AuthService | Listener) -> str:
 
 def servers_of(target: IngressRoute | AuthService, *, only_canaries: bool = False) -> dict[str, str]:
     """Return the addresses of the tasks behind a route by HAProxy server name: the task ID, the port and the protocol."""
+    if isinstance(target, IngressRoute) and target.is_dashboard and not only_canaries:
+        return {"dashboard.0": f"unix@/{config.DASHBOARD_SOCKET}"}
     servers = {}
     for one in target.servers:
         if one.is_canary or not only_canaries:

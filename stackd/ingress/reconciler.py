@@ -77,6 +77,10 @@ class IngressHost(Protocol):
         """
         ...
 
+    def serve_dashboard(self, *, is_wanted: bool) -> None:
+        """Start or stop answering on the socket to which HAProxy sends the dashboard's requests."""
+        ...
+
     def port_owner(self, port: int) -> str:
         """Describe the process that listens on a TCP port of this host, or return "" if it is unknown."""
         ...
@@ -199,6 +203,8 @@ class IngressReconciler:
         program = find_haproxy()
         if program is None:
             return "haproxy is not installed (on Debian: apt-get install haproxy)"
+        if has_changed or is_check:
+            self._host.serve_dashboard(is_wanted=bool(desired.dashboard_host))
         if self._connected != desired.attachments or is_check:
             namespace = self._host.connect(desired.attachments)
             if namespace is None:
@@ -280,6 +286,7 @@ class IngressReconciler:
 
     def _stop(self) -> None:
         """Stop HAProxy and detach its namespace from all networks."""
+        self._host.serve_dashboard(is_wanted=False)
         folder = self._folder
         if folder is None:
             if (namespace := self._host.connect(())) is None:

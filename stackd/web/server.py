@@ -107,12 +107,19 @@ class DashboardApp:
 
     async def _sign_in(self, request: Request) -> Response:
         code = (await request.body(BODY_BYTES)).decode(errors="replace")
-        headers = self._signin.sign_in(request.head, code)
+        headers = await self._signin.sign_in(request.head, code, request.address)
         return Response(200, f"/{self._signin.base_path}/".encode(), HEADERS | {"Content-Type": "text/plain"} | headers)
 
     async def _sign_out(self, request: Request, home: str) -> Response:
-        headers = self._signin.sign_out(self._signin.authenticate_change(request.head, home))
-        return Response(200, b"{}", HEADERS | {"Content-Type": "application/json"} | headers)
+        """Revoke the session. Even if that fails, the cookie is deleted, because the browser may be shared."""
+        session = self._signin.authenticate_change(request.head, home)
+        headers = HEADERS | {"Content-Type": "application/json"} | self._signin.delete_cookie()
+        try:
+            await self._signin.sign_out(session)
+        except StackdError as error:
+            message = f"This browser's cookie is deleted, but not revoked: {error.message}. Run `stackd ui revoke` later."
+            return Response(503, msgspec.json.encode({"code": error.code, "message": message}), headers)
+        return Response(200, b"{}", headers)
 
     async def _file(self, request: Request, home: str, folder: str = "", name: str = "") -> Response:
         self._signin.authenticate(request.head, home)

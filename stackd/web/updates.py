@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import msgspec
 
 from stackd.api.control.dashboard import (
     EVENTS_SHOWN,
+    LAST_DASHBOARD,
     REVISIONS_SHOWN,
     WATCH_DASHBOARD,
     DashboardSnapshot,
@@ -34,6 +35,9 @@ from stackd.web.cluster_client import ClusterClient
 RETRY_SECONDS = 1.0
 """Delay between attempts to reconnect to the cluster."""
 
+ATTEMPTS = 30
+"""Number of failed attempts after which the stream ends. The browser opens another, which may reach a better placed manager."""
+
 POLL_INTERVAL_SECONDS = 2.0
 """Poll interval for an older manager that can't stream dashboard updates."""
 
@@ -42,18 +46,26 @@ async def follow_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
     """Yield JSON messages that keep the web dashboard up to date, until the user loses access: the full cluster state, then
     changes to it (see `api.control.dashboard`).
 
-    If the connection to the cluster fails, a message gives the reason in its "lost" field.
+    If the connection to the cluster fails, a message gives the reason in its "lost" field. Without a leader, it
+    also has the last state that one manager knows.
     """
-    while True:
+    failures, has_last_state = 0, False
+    while failures < ATTEMPTS:
         try:
             async with aclosing(_stream_updates(cluster)) as updates:
                 async for message in updates:
+                    failures, has_last_state = 0, False
                     yield message
         except Refused as error:
             yield msgspec.json.encode({"lost": error.message})
             return
         except StackdError as error:
-            yield msgspec.json.encode({"lost": error.message})
+            failures += 1
+            message = b"{}" if has_last_state else msgspec.json.encode({"lost": error.message})
+            if error.code == "manager.no_leader" and not has_last_state:
+                with suppress(StackdError):  # an older manager doesn't have this call
+                    message, has_last_state = (await cluster.call(LAST_DASHBOARD, Empty())).news, True
+            yield message
         await asyncio.sleep(RETRY_SECONDS)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from stackd.api.rpc.method import Empty, Message, Streaming, methods_in
+from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_BY_HANDLER
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
@@ -47,6 +47,10 @@ class DashboardDelta(Message, frozen=True, kw_only=True):
 
 
 WATCH_DASHBOARD = Streaming("Control.Picture", Empty, DashboardDelta, needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER)
+LAST_DASHBOARD = Unary(
+    "Control.LastPicture", Empty, DashboardDelta, needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER, local=True
+)
+"""Returns all that one manager knows, for a cluster without a leader. Its "lost" field says how old that is."""
 
 DASHBOARD_METHODS = methods_in(globals())
 

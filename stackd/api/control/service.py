@@ -32,6 +32,7 @@ from stackd.api.control.scopes import (
     STACK_EVENTS,
     STACKS_AND_SERVICES,
 )
+from stackd.api.control.sign_ins import SIGN_IN_METHODS
 from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.stats import STATS_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
@@ -263,6 +264,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_dns: str | None = None
     acme_dns_secret: str = ""
     name: str | None = None
+    dashboard: str | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"
@@ -546,6 +548,7 @@ METHODS = (
     *URL_METHODS,
     *STATS_METHODS,
     *DASHBOARD_METHODS,
+    *SIGN_IN_METHODS,
     *BACKUP_METHODS,
     *RESTORE_METHODS,
     *SWARM_METHODS,

@@ -57,6 +57,10 @@ class Caller(Record):
     """The end of the user certificate's validity, or 0 if this manager has not seen the certificate."""
     root: str = ""
     """The key ID of the root CA that signed the user certificate, or "" if this manager has not seen the certificate."""
+    forwarded_expiry: Instant = Instant(0)
+    """The `expires_at` that the forwarding manager has seen, and enforces."""
+    sign_in: str = ""
+    """The ID of the stored dashboard session that makes the call, if any."""
 
     @property
     def sees_values(self) -> bool:

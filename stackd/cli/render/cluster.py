@@ -55,6 +55,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
     return {
         "ID": settings.id,
         "Name": settings.name,
+        "Dashboard": settings.dashboard_url,
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
         "Audit log": f"{settings.audit_days} days" if settings.audit_days else "",

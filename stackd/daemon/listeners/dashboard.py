@@ -2,7 +2,8 @@
 phones. Access requires a sign-in link from this machine's admin (`stackd ui invite`).
 
 A link names a cluster user. Each dashboard call is made and authorized as that user, so roles apply and a removed user loses
-access. Links and sessions exist only in this daemon's memory.
+access. While the cluster can't store a link, because it has an older manager or no quorum, the link and its session are kept
+in this daemon's memory.
 """
 
 from __future__ import annotations
@@ -10,28 +11,27 @@ from __future__ import annotations
 import ipaddress
 import socket
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from stackd.api.control.sign_ins import CREATE_SIGN_IN, INVITATION_SECONDS, CreateSignInRequest
 from stackd.api.node import INVITE, Invitation, InviteRequest
-from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
-from stackd.api.rpc.router import RpcRouter, handles
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import handles
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.base.errors import NotFound
+from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
 from stackd.daemon.listeners.no_dashboard import not_served
 from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.daemon.roles.base import NOT_A_MANAGER
+from stackd.daemon.roles.dashboard_sessions import DASHBOARD_PATH, DashboardManager, StoredSessions, UserClient
 from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor
-from stackd.engine.state.model import User
-from stackd.engine.state.values import Principal, PrincipalKind, UserRole
-from stackd.engine.state.view import View
 from stackd.http.server import Limits, serve_tcp
-from stackd.manager.auth.revocation import generation_of
+from stackd.manager.auth.sign_ins import user_named
 from stackd.security.tls import server_context
 from stackd.web.server import DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
@@ -40,61 +40,18 @@ if TYPE_CHECKING:
     from stackd.daemon.roles.manager import ManagerRole
     from stackd.manager.auth.issuer import Issuer
 
-DASHBOARD_PATH = "page"
-"""URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
-
-CODE_SECONDS = 3600.0
-"""Lifetime of an unused dashboard invitation link, which allows time to deliver it."""
-
 _LIMITS = Limits(connections=512, head_bytes=16 * 1024, idle_seconds=60.0)
 _INVITE_HINT = "ask an admin to create a link with `stackd ui invite NAME`"
 _WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DashboardDeps:
-    """The parts of a manager node that the web dashboard uses. `calls` (RPCs), `view` (the cluster state) and `issuer` (the CA)
-    raise StackdError while the node isn't a manager. `places` returns the addresses and host names at which users reach the
-    node.
-    """
+class DashboardDeps(DashboardManager):
+    """The further parts of a manager that a listener needs: the CA, and the names at which users reach it."""
 
-    calls: Callable[[], RpcRouter]
-    view: Callable[[], View]
     issuer: Callable[[], Issuer]
-    node_id: Callable[[], NodeId]
     places: Callable[[], tuple[str, ...]]
     clock: Clock
-
-
-class UserClient:
-    """A client with which the web dashboard makes RPC calls through this manager, with the permissions of the signed-in user.
-    Implements `web.cluster_client.Cluster`.
-    """
-
-    def __init__(self, node: DashboardDeps, user: User) -> None:
-        self._node = node
-        self._name = user.name
-        self._generation = generation_of(user)
-        self._limit = user.limit
-
-    @property
-    def _caller(self) -> Caller:
-        """Return the RPC caller identity of the dashboard's user. Authorization later rejects a user who was removed after
-        being invited.
-        """
-        user = self._node.view().users.get(self._name)
-        principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
-        role = user.role if user is not None else UserRole.VIEWER
-        limit = (user.limit if user is not None else None) or self._limit
-        return Caller(principal=principal, role=role, address="page", generation=self._generation, limit=limit)
-
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
-        return await self._node.calls().call(method, request, self._caller)
-
-    async def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
-        async with aclosing(self._node.calls().stream(method, request, self._caller)) as items:
-            async for item in items:
-                yield item
 
 
 class DashboardListener:
@@ -106,7 +63,9 @@ class DashboardListener:
         self._url = url.rstrip("/")
         self._port = 0
         self._signin = SessionStore(
-            DashboardAddress(origins=self.origins, sign_in_hint=_INVITE_HINT, base_path=DASHBOARD_PATH), time.monotonic
+            DashboardAddress(origins=self.origins, sign_in_hint=_INVITE_HINT, base_path=DASHBOARD_PATH),
+            time.monotonic,
+            StoredSessions(node),
         )
 
     @handles(INVITE)
@@ -114,12 +73,14 @@ class DashboardListener:
         """Create a sign-in link for a user. Raises Refused("daemon.ui.none") or NotFound("cluster.user.unknown")."""
         if not self._port:
             raise not_served()
-        user = self._node.view().users.get(request.user)
-        if user is None:
-            hint = f"create the user with `stackd cluster ca user {request.user}`"
-            raise NotFound("cluster.user.unknown", f'user "{request.user}" not found', hint=hint)
-        link = self._signin.invite(UserClient(self._node, user), request.stay_seconds, CODE_SECONDS)
-        return Invitation(url=link, role=user.role.value)
+        wanted = CreateSignInRequest(user=request.user, stay_seconds=request.stay_seconds, origin=self.origins()[0])
+        try:
+            link = await self._node.calls().call(CREATE_SIGN_IN, wanted, caller)
+        except StackdError as error:
+            user = user_named(self._node.writer().view, request.user)
+            url = self._signin.invite(UserClient(self._node, user), request.stay_seconds, INVITATION_SECONDS)
+            return Invitation(url=url, role=user.role.value, not_stored=error.message)
+        return Invitation(url=link.url, role=link.role, id=link.id)
 
     def origins(self) -> tuple[str, ...]:
         """Return the web origins (scheme, host and port) at which browsers reach the dashboard, starting with the one used in
@@ -172,7 +133,8 @@ def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> 
 
     node = DashboardDeps(
         calls=lambda: role().calls,
-        view=lambda: role().manager.writer.view,
+        writer=lambda: role().manager.writer,
+        has_leader=lambda: role().has_leader(),
         issuer=lambda: role().manager.issuer,
         node_id=lambda: (
             supervisor.data_dir.saved_identity.node_id if supervisor.data_dir.saved_identity is not None else NodeId("")

@@ -6,8 +6,10 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.daemon.options import UpOptions
 
 
-def dashboard_url(options: UpOptions, advertise: str) -> str:
-    """Return the URL of this node's dashboard, or "" if other hosts can't reach one."""
+def dashboard_url(options: UpOptions, advertise: str, origins: tuple[str, ...] = ()) -> str:
+    """Return the dashboard's URL at the cluster's `origins`, or else at this node, or "" if other hosts can't reach one."""
+    if origins:
+        return f"{origins[0]}/"
     if not options.page_address:
         return ""
     if options.page_url:

@@ -19,6 +19,7 @@ from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
 from stackd.api.control.service import METHODS
+from stackd.api.dashboard_relay import RELAY_DASHBOARD
 from stackd.api.rpc.metrics import CallObserver
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream, memory_pair
@@ -37,6 +38,8 @@ from stackd.content.fetcher import ContentFetcher
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
+from stackd.daemon.roles.dashboard_backend import DashboardBackend
+from stackd.daemon.roles.dashboard_sessions import DashboardManager
 from stackd.daemon.roles.dashboard_url import dashboard_url
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.source_previews import MirrorPreviews
@@ -47,6 +50,7 @@ from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node as NodeRecord
+from stackd.engine.state.routes import dashboard_origins
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
@@ -112,18 +116,29 @@ class ManagerRole:
         self._route = None
         if network is not None:
             self._route = LeaderRoute(self._remote_leader, network.credentials.material, group)
-        self.calls = RpcRouter(
+        dashboard = DashboardManager(
+            calls=lambda: self.calls,
+            writer=lambda: manager.writer,
+            node_id=lambda: manager.managers.me,
+            has_leader=self.has_leader,
+        )
+        self.calls: RpcRouter = RpcRouter(
             control.handlers
             | handlers_of(
                 manager.cluster,
                 contents,
                 ImagePushHandlers(contents, manager.writer),
                 AttachedContainerHandlers(manager.writer),
+                DashboardBackend(dashboard),
             ),
             access=manager.access,
             leader=self._route.leader if self._route is not None else None,
             called=called,
         )
+
+    def has_leader(self) -> bool:
+        """Return True if this manager follows a leader, or leads and has applied all earlier entries."""
+        return self.manager.managers.is_follower or self.manager.writer.is_leader
 
     def _remote_leader(self) -> ManagerAddress | None:
         """Return the leader's address, or None if this manager is the leader.
@@ -205,7 +220,7 @@ class ManagerRole:
             return
         manager, network = self.manager, self._network
         material, address = network.credentials.material, network.listen
-        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)
+        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, RELAY_DASHBOARD)
         handlers = (
             *grpc_handlers(methods, lambda _: self.calls, by_certificate(manager.access.identify)),
             dispatcher_handlers(self.serve_agent),
@@ -270,7 +285,7 @@ async def run_manager(
             previews=previews,
             polls_usage=True,
             probe=liveness.answers,
-            dashboard=lambda: dashboard_url(controls.options, home.identity.advertise),
+            dashboard=lambda: dashboard_url(controls.options, home.identity.advertise, dashboard_origins(manager.writer.view)),
         )
         contents: ContentReplicator = ContentReplicator(
             carrier, manager.writer, member, manager.managers, _make_hold_client(network)

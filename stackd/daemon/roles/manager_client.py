@@ -12,7 +12,7 @@ from contextlib import aclosing
 
 from stackd.api.agent.messages import DUPLICATE_NODE, FromAgent, FromManager, Goodbye
 from stackd.api.content import FETCH_CONTENT, FetchContentRequest
-from stackd.api.rpc.method import A, Q, Unary
+from stackd.api.rpc.method import A, Q, Streaming, Unary
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import call_manager, open_node_stream, stream
@@ -96,6 +96,10 @@ class ManagerClient:
             except Unavailable as error:
                 last = error
         raise last
+
+    def stream_from(self, address: str, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+        """Call a streaming method on one manager."""
+        return stream(address, self._material(), method, request)
 
     async def fetch(self, digest: str, offset: int, but: str = "") -> AsyncGenerator[ContentChunk]:
         """Yield the chunks of a blob from `offset` on, from any manager that has it. Raises Unavailable("content.nowhere"), or

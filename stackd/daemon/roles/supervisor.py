@@ -19,7 +19,9 @@ import msgspec
 
 from stackd import __version__
 from stackd.agent.agent import Agent
+from stackd.agent.dashboard_socket import DashboardSocket
 from stackd.agent.executor.base import Executor
+from stackd.agent.executor.network.proxy_namespace import proxy_dir
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.offline.mode import OfflineSettings
 from stackd.agent.options import HostOptions, MembershipHooks
@@ -36,7 +38,15 @@ from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, executor_warnings, import_executor
+from stackd.daemon.executors import (
+    DOCKER,
+    build_executor,
+    choose_executor,
+    docker_host,
+    executor_dir,
+    executor_warnings,
+    import_executor,
+)
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import (
     ALONE,
@@ -50,6 +60,7 @@ from stackd.daemon.roles.base import (
     WaitingRole,
 )
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
+from stackd.daemon.roles.dashboard_relay import DashboardRelay, ManagerChannels
 from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.manager_code import is_manager, load_manager_code
@@ -414,6 +425,9 @@ class Supervisor:
             use_vxlan_port(identity.data_path_port)
             self.executor = build_executor(identity, self.data_dir.path)
             self.executor.images.pushed.connect(self.contents, self._is_manager)
+            channels = ManagerChannels(identity.node_id, lambda: self.current_role, self._manager_client)
+            dashboard = DashboardSocket(proxy_dir(executor_dir(identity, self.data_dir.path)), DashboardRelay(channels))
+            dashboard.resume()
             self._agent = Agent(
                 identity.node_id,
                 self.executor,
@@ -437,11 +451,15 @@ class Supervisor:
                         uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
                     ),
                     access_log=self.data_dir.path / "access.log",
+                    dashboard=dashboard,
                     log_archive=self.data_dir.task_logs,
                     offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
                 ),
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
+
+    def _manager_client(self) -> ManagerClient | None:
+        return self.membership.manager_client if self.membership is not None else None
 
     def _offline_veto(self) -> str:
         if self._leaving or (self.membership is not None and self.membership.manager_client.is_refused):

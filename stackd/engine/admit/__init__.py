@@ -58,6 +58,7 @@ from stackd.engine.admit.commands.removal import remove_service, remove_stack
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
+from stackd.engine.admit.commands.sign_ins import create_sign_in, revoke_sign_ins, use_sign_in
 from stackd.engine.admit.commands.sources import (
     approve_source,
     put_source,
@@ -162,6 +163,7 @@ from stackd.engine.admit.restore_inputs import (
     StopRehearsal,
 )
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
+from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.outcome.deadlines import restart_deadlines
@@ -363,6 +365,12 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return put_user(draft, given)
         case RemoveUser():
             return remove_user(draft, given)
+        case CreateSignIn():
+            return create_sign_in(draft, given)
+        case UseSignIn():
+            return use_sign_in(draft, given)
+        case RevokeSignIns():
+            return revoke_sign_ins(draft, given)
         case UpdateCluster():
             return update_cluster(draft, dirty, given)
         case CreateNetwork():

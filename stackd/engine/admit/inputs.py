@@ -27,6 +27,7 @@ from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
+from stackd.engine.admit.sign_in_inputs import SignInInput
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
@@ -276,6 +277,7 @@ class UpdateCluster(Record):
     log_max_bytes: Annotated[int | None, since(6)] = None
     docker_ingress: Annotated[NetworkSpec | None, since(6)] = None
     name: Annotated[str | None, since(7)] = None
+    dashboard: Annotated[str | None, since(7)] = None
 
 
 class CreateNetwork(Record):
@@ -787,6 +789,7 @@ Input = (
     | RecordSpelling
     | PutUser
     | RemoveUser
+    | SignInInput
     | ReportTasks
     | Wake
     | FullPass

@@ -33,6 +33,7 @@ def stored_entries(view: View) -> dict[str, Any]:
     sections: dict[str, dict[str, Any]] = {
         "settings": {
             "name": cluster.name,
+            "dashboard": cluster.dashboard,
             "rebalance": cluster.rebalance_tasks,
             "audit_days": cluster.audit_days,
             "history": cluster.history_limit,

@@ -28,6 +28,7 @@ from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, ServiceOutcome
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
+from stackd.engine.state.sign_ins import SIGN_INS_LEVEL, SignIn
 from stackd.engine.state.status import (
     Endpoint,
     NetworkStatus,
@@ -167,6 +168,8 @@ class Cluster(Record, tag="cluster"):
     data_rollback: Annotated[DataRollback | None, since(7)] = None
     rehearsal: Annotated[Rehearsal | None, since(7)] = None
     name: Annotated[str, since(7)] = ""
+    dashboard: Annotated[str, since(SIGN_INS_LEVEL)] = ""
+    """The host name under which the entry nodes serve the dashboard, if any."""
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -771,5 +774,6 @@ Row = (
     | AuditEntry
     | AuditQueue
     | ServiceOutcome
+    | SignIn
 )
 """Union of all stored record types."""

@@ -9,6 +9,7 @@ from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs, encode
 from stackd.engine.state.faults import describe_fault, parse_contained
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.view import View
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.proxy_labels import LabelRoutes, routes_in
@@ -39,6 +40,25 @@ def has_ingress_node(view: View) -> bool:
     Traefik, are ignored.
     """
     return any(ingress_ports(node) is not None for node in view.ingress_nodes())
+
+
+def older_entry_nodes(view: View) -> list[str]:
+    """Return the host names of the entry nodes that don't know the routes of feature level 7."""
+    statuses = (view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node))
+    return sorted(one.description.hostname for one in statuses if one and LEVEL_7_SPECS not in one.description.features)
+
+
+def dashboard_host(view: View) -> str:
+    """Return the host name under which the entry nodes serve the dashboard, or an empty string."""
+    return view.cluster.dashboard if view.cluster is not None else ""
+
+
+def dashboard_origins(view: View) -> tuple[str, ...]:
+    """Return the web origins of the dashboard, the one for links first. A router may forward port 443 to any entry port."""
+    if not (host := dashboard_host(view)):
+        return ()
+    ports = sorted(https for _, https in filter(None, map(ingress_ports, view.ingress_nodes())))
+    return tuple(f"https://{host}:{port}".removesuffix(":443") for port in dict.fromkeys((*ports, 443)))
 
 
 def routes_of(view: View, service: Service) -> tuple[Route, ...]:

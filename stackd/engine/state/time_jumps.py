@@ -24,6 +24,7 @@ CALENDAR_TIMES = frozenset(
         "Certificate.until",
         "NodeCertificate.until",
         "Preview.expires_at",
+        "SignIn.not_after",
         "Suspension.until",
     }
 )

@@ -38,6 +38,7 @@ from stackd.engine.state.model import (
     User,
 )
 from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
+from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
@@ -75,6 +76,7 @@ TABLE_OF: dict[type[Row], str] = {
     AuditEntry: "audit_entries",
     AuditQueue: "audit_queues",
     ServiceOutcome: "outcomes",
+    SignIn: "sign_ins",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -184,6 +186,7 @@ class View:
     audit_entries: Rows[AuditEntry]
     audit_queues: Rows[AuditQueue]
     outcomes: Rows[ServiceOutcome]
+    sign_ins: Rows[SignIn]
     index: int
     version: int
     now: Instant

@@ -19,6 +19,7 @@ from typing import Any, assert_never
 
 import msgspec
 
+from stackd.api.control.sign_ins import CREATE_SIGN_IN
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.rpc.scope import Targets
 from stackd.api.transport.mtls import USER_STREAMS_LIMIT, Peer
@@ -73,7 +74,14 @@ class Authorizer:
             role, address = self._effective_role(claimed.principal, claimed.role), claimed.address or peer.address
             limit = self._current_limit(claimed.principal, was_limited=claimed.limit is not None)
             return msgspec.structs.replace(
-                claimed, role=role, address=address, carried=True, limit=limit, expires_at=0, root=""
+                claimed,
+                role=role,
+                address=address,
+                carried=True,
+                limit=limit,
+                expires_at=0,
+                root="",
+                forwarded_expiry=claimed.expires_at,
             )
         match identity:
             case NodeIdentity():
@@ -180,7 +188,7 @@ class Authorizer:
     def notice(self, changes: Changes) -> None:
         """End the open streams whose caller lost permission in an applied Raft log entry."""
         touched = any(isinstance(row, Node | User | CertificateAuthority) for row in changes.puts)
-        if not touched and not any(table in ("nodes", "users") for table, _ in changes.deletes):
+        if not touched and not any(table in ("nodes", "users", "sign_ins") for table, _ in changes.deletes):
             return
         authority, was_rotating = self._view().authority, self._is_rotating
         self._is_rotating = authority is not None and authority.rotation is not None
@@ -229,6 +237,8 @@ class Authorizer:
                 if caller.generation not in (0, generation_of(user)):
                     message = f"this certificate or session was revoked when user {principal.name} was removed"
                     raise _denied(message, "ask a cluster admin for a new certificate or session")
+                if caller.sign_in and caller.sign_in not in self._view().sign_ins:
+                    raise _denied(f"this sign-in of {principal.name} was revoked", "run `stackd ui login`")
                 self._check_root(caller, method)
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
@@ -259,7 +269,7 @@ class Authorizer:
         authority = self._view().authority
         if authority is None or authority.rotation is not None or caller.root in ("", authority.issuer):
             return
-        if method.stream or self._now() >= self._old_root_until:
+        if method.stream or method is CREATE_SIGN_IN or self._now() >= self._old_root_until:
             message = f"the certificate of {caller.principal.name} was revoked when the root certificate was rotated"
             raise _denied(message, "ask a cluster admin for a new certificate")
 

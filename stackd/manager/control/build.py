@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 from stackd.api.rpc.router import handlers_of
+from stackd.manager.auth.sign_ins import SignInHandlers
 from stackd.manager.control.actions import ActionHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.docker_api import DockerApiHandlers
@@ -123,6 +124,7 @@ class Control(DaemonHandlers):
             WhyHandlers(show),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups, surveyor),
+            SignInHandlers(writer),
             IngressHandlers(view),
             SwarmMigrationHandlers(view, session_of),
         )

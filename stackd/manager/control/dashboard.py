@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
 from stackd.api.control.dashboard import (
     EVENTS_SHOWN,
+    LAST_DASHBOARD,
     REVISIONS_SHOWN,
     WATCH_DASHBOARD,
     DashboardDelta,
@@ -25,7 +26,7 @@ from stackd.api.control.dashboard import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
+from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView, rfc3339
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.health import ServiceCondition
 from stackd.engine.state.limited_access import LimitedAccess
@@ -117,6 +118,20 @@ class DashboardHandlers:
                 before, part = part, filter_dashboard(LimitedAccess(self._writer.view, caller.limit), shown, part)
                 yield DashboardDelta(news=_encoded_delta(before, part))
             seen = shown
+
+    @handles(LAST_DASHBOARD)
+    async def last_snapshot(self, request: Empty, caller: Caller) -> DashboardDelta:
+        """Return the last state that this manager has applied, without its claims to be the leader and healthy."""
+        shown, view = dict(await self._next_snapshot({})), self._writer.view
+        if caller.limit is not None:
+            shown = dict(filter_dashboard(LimitedAccess(view, caller.limit), shown, {}))
+        replace: Callable[..., Any] = msgspec.structs.replace
+        shown["clusters"] = {key: replace(one, leader="", health="degraded") for key, one in shown["clusters"].items()}
+        if (own := shown.get("nodes", {}).get(self._node_id)) is not None:
+            shown["nodes"] = {**shown["nodes"], self._node_id: replace(own, manager_status="reachable")}
+        name, time = node_name(view, self._node_id), (rfc3339(view.now) or "")[:16].replace("T", " ")
+        lost = f"the cluster has no leader; this is the last state that {name} knows, from {time} UTC"
+        return DashboardDelta(news=msgspec.json.encode(snapshot_delta({}, shown) | {"whole": True, "lost": lost}))
 
     async def _next_snapshot(self, seen: DashboardSnapshot) -> DashboardSnapshot:
         """Wait for a dashboard snapshot other than `seen`. Return the current one if nothing changes within the keepalive

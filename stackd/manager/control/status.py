@@ -133,6 +133,7 @@ class StatusHandlers:
         command = UpdateCluster(
             principal=caller.principal,
             name=request.name,
+            dashboard=request.dashboard,
             history_limit=request.history,
             rebalance_tasks=request.rebalance,
             address_pools=request.address_pools,

@@ -12,7 +12,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes import dashboard_host, has_ingress_node, routes_of
 from stackd.engine.state.time_jumps import MIN_JUMP
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
@@ -44,6 +44,8 @@ def wanted_hosts(view: View) -> set[str]:
 
 
 def _hosts(view: View) -> Iterator[str]:
+    if host := dashboard_host(view):
+        yield host
     for service in view.services.values():
         if not service.removing:
             yield from (route.host for route in routes_of(view, service) if route.tls == TLS_AUTO)

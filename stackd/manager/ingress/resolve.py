@@ -19,9 +19,15 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Secret, Service
-from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_preview, source_of
-from stackd.engine.state.routes import cluster_middlewares, ingress_ports, label_routing, routers_of, routes_of
+from stackd.engine.state.routes import (
+    cluster_middlewares,
+    dashboard_host,
+    label_routing,
+    older_entry_nodes,
+    routers_of,
+    routes_of,
+)
 from stackd.engine.state.view import View
 from stackd.manager.ingress.listeners import default_port
 from stackd.manager.ingress.resolved_route import AuthTarget, ResolvedRoute, RouteIndex
@@ -77,12 +83,12 @@ class RouteResolver:
     @cached_property
     def has_cells(self) -> bool:
         """Return True if all entry nodes can choose between routers as Traefik does."""
-        statuses = (self._view.node_statuses.get(node.id) for node in self._view.ingress_nodes() if ingress_ports(node))
-        return all(status is None or LEVEL_7_SPECS in status.description.features for status in statuses)
+        return not older_entry_nodes(self._view)
 
     def claims(self, service: Service) -> list[ResolvedRoute]:
-        """Return all that `host_plan.plan_host` needs to know about a service."""
-        return [*self.routes(service), *self.routers(service)]
+        """Return all that `host_plan.plan_host` needs to know about a service. None gets the dashboard's host name."""
+        reserved = dashboard_host(self._view)
+        return [one for one in (*self.routes(service), *self.routers(service)) if one.host != reserved]
 
     def routers(self, service: Service) -> Iterator[ResolvedRoute]:
         """Yield each Traefik router for each served host name that it may match. Those that only redirect to HTTPS are left

@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
-from stackd.engine.state.routes import ingress_ports, label_routing, routes_of
+from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import IngressSettings
@@ -31,6 +31,7 @@ from stackd.ingress.desired_state import (
     NodeIngress,
     RouteBackend,
     RouteCell,
+    dashboard_route,
     deleted_route,
 )
 from stackd.ingress.traffic import TrafficReport
@@ -95,6 +96,7 @@ class RouteTable:
         self._proxy_endpoints = ProxyEndpoints(view)
         self._nodes = {status.id: _reachability(status) for status in view.node_statuses.values()}
         self._settings = _settings(view.cluster)
+        self._dashboard = dashboard_host(view)
         self._has_cells = RouteResolver(view).has_cells
         self._resolved: dict[ServiceId, list[ResolvedRoute]] = {}
         self._claims: dict[str, dict[ServiceId, list[ResolvedRoute]]] = {}
@@ -165,6 +167,10 @@ class RouteTable:
         if has_nodes and self._has_cells != RouteResolver(self._view).has_cells:
             self._has_cells = not self._has_cells
             changed.add(ALL)
+        if self._dashboard != dashboard_host(self._view):
+            self._dashboard = dashboard_host(self._view)
+            services |= {service.id for service in self._view.services.values()}
+            changed.add(ALL)
         if self._proxy_endpoints.notice(changes) or ALL in changed:
             services |= self._resolved.keys()
             self._backends.clear()
@@ -199,6 +205,7 @@ class RouteTable:
         complete = ALL in wanted
         if complete:
             wanted = {key for entries in self._entries.values() for key in entries}
+            wanted |= {f"{self._dashboard}/"} if self._dashboard else set()
         if not has_rules:
             wanted = {key.removesuffix("?") for key in wanted} | {f"{_host_of(key)}/" for key in wanted if "/" in key}
         keys, (by_tls, settings) = sorted(wanted), self._settings
@@ -228,7 +235,8 @@ class RouteTable:
         routes, so that the proxies drop it.
         """
         work = Work("dispatcher", f"send the certificate of {host}", host)
-        pem = self._faults.attempt(work, lambda: self._pem(host), lambda _error: b"") if host in self._entries else b""
+        is_served = host in self._entries or host == self._dashboard != ""
+        pem = self._faults.attempt(work, lambda: self._pem(host), lambda _error: b"") if is_served else b""
         return HostCertificate(host=host, pem=pem)
 
     def _pem(self, host: str) -> bytes:
@@ -236,7 +244,7 @@ class RouteTable:
         automatically issued one, or b"" if there is no usable one.
         """
         try:
-            for _, one in self._entries[host].values():
+            for _, one in self._entries.get(host, {}).values():
                 if given := custom_certificate(self._view, one.service, one.router.route, self._open_blob):
                     return given
             row = self._view.certificates.get(host)
@@ -249,7 +257,7 @@ class RouteTable:
         """Return an HTTP route with the backend tasks that an ingress node can reach, or an instruction to delete the route."""
         entry = self._entries.get(_host_of(key), {}).get(key)
         if entry is None:
-            return deleted_route(key)
+            return dashboard_route(self._dashboard) if key == f"{self._dashboard}/" else deleted_route(key)
         site, source = entry
         auth = site.auth
         if auth is not None and source.auth is not None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
 from stackd.engine.state.model import Certificate, CertificateOrder
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes import dashboard_host, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -37,6 +39,9 @@ def _host_name_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     stacks = {route.host: one.stack for one in view.services.values() if not one.removing for route in routes_of(view, one)}
     for host in sorted(hosts & stacks.keys()):
         yield _host_name_problem(host, stacks[host], view.certificates.get(host), view.name_orders.get(host), now)
+    if (host := dashboard_host(view)) and host in hosts:
+        problem = _host_name_problem(host, "", view.certificates.get(host), view.name_orders.get(host), now)
+        yield problem if host in view.certificates else msgspec.structs.replace(problem, effect="the dashboard needs HTTPS")
 
 
 def _is_near_expiry(certificate: Certificate, now: Instant) -> bool:

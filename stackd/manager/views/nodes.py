@@ -10,6 +10,7 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.commands.ca import nodes_with_old_root
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
+from stackd.engine.state.routes import dashboard_origins
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState, NodeWarning
@@ -89,6 +90,7 @@ def cluster_view(view: View) -> ClusterView:
     return ClusterView(
         id=cluster.id,
         name=cluster.name,
+        dashboard_url=next(iter(dashboard_origins(view)), ""),
         history_limit=cluster.history_limit,
         audit_days=cluster.audit_days if cluster.feature_level >= AUDIT_LEVEL else 0,
         rebalance_tasks=cluster.rebalance_tasks,

@@ -22,6 +22,7 @@ from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.dashboard_host import dashboard_problems
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.host_groups import split_group_problems
@@ -59,6 +60,7 @@ FINDERS = (
     Finder("networks", lambda view, _now: network_problems(view)),
     Finder("placement", lambda view, _now: split_group_problems(view)),
     Finder("certificates", certificate_problems),
+    Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
     Finder("backups", backup_problems),

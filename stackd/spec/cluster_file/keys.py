@@ -95,6 +95,13 @@ SETTINGS = _group(
     "Settings of `stackd cluster update`. One that is not listed keeps its value.",
     Key("name", Kind.TEXT, "Name of the cluster, which the dashboard shows ('' removes it).", "--name", "NAME"),
     Key(
+        "dashboard",
+        Kind.TEXT,
+        "Serve the dashboard on the entry nodes under this host name (`off` to disable).",
+        "--dashboard",
+        "HOST",
+    ),
+    Key(
         "rebalance",
         Kind.INTEGER,
         "Move N tasks at a time to a node that joins or recovers (0 to disable).",

@@ -11,6 +11,8 @@ async function signIn(remaining = MAX_ATTEMPTS) {
   return signIn(remaining - 1);
 }
 
+addEventListener('hashchange', () => location.reload()); // a link pasted into this tab loads nothing by itself
+
 if (code.startsWith('/')) {
   // A link from a commit status. Browsers send the session cookie only with a request that this site has started.
   location.replace(`/page/#${code}`);
@@ -18,6 +20,10 @@ if (code.startsWith('/')) {
   const response = await signIn();
   if (response?.ok) location.replace(await response.text());
   else message.textContent = response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.';
-} else {
+} else if (location.protocol !== 'https:') {
   message.textContent = 'To sign in, open the link printed by `stackd ui`.';
+} else {
+  const response = await fetch('/page/', { method: 'HEAD' }).catch(() => null);
+  if (response?.status === 403) message.textContent = 'To sign in, run `stackd ui login`, or ask an admin for a link from `stackd ui invite`.';
+  else location.replace('/page/');
 }

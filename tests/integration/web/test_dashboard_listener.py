@@ -10,14 +10,16 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.listeners.dashboard import DashboardDeps, DashboardListener
 from stackd.daemon.listeners.no_dashboard import NoDashboard
-from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
-from stackd.engine.state.values import SYSTEM, UserRole
+from stackd.engine.admit.inputs import CreateAuthority, PutUser, RaiseLevel, RemoveUser
+from stackd.engine.state.values import SYSTEM, Role, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
 from stackd.simulation.stacks import a_service, a_stack
@@ -73,14 +75,17 @@ def run_scenario(
     address: str, scenario: Callable[[LiveManager, DashboardListener, int, Issuer], Awaitable[None]], url: str = ""
 ) -> None:
     async def main() -> None:
-        async with LiveManager().running() as manager:
+        async with LiveManager().running(node=False) as manager:
+            joining = manager.registration()
+            await manager.submit(replace(joining, node=replace(joining.node, role=Role.MANAGER)))
             clock = SystemClock()
             sealer = manager.key.sealer(Purpose.AUTHORITY)
             await manager.submit(CreateAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
             issuer = Issuer(lambda: manager.view.authority, sealer, clock)
             node = DashboardDeps(
                 calls=lambda: manager.calls,
-                view=lambda: manager.view,
+                writer=lambda: manager.writer,
+                has_leader=lambda: True,
                 issuer=lambda: issuer,
                 node_id=lambda: NODE,
                 places=lambda: (HERE, "localhost"),
@@ -142,6 +147,19 @@ def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
         assert (await phone.request("GET", phone.home))[0] == 403
 
     run_scenario(f"{HERE}:{free_port()}", scenario, url="https://stackd.example.com/")
+
+
+def test_invitation_is_stored_once_all_managers_are_upgraded_and_earlier_sessions_go_on() -> None:
+    async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
+        early, late = BrowserClient(port, issuer.roots), BrowserClient(port, issuer.roots)
+        await early.sign_in(in_memory := await invited(page, "ann"))
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await late.sign_in(stored := await invited(page, "ann"))
+        assert "not every manager" in in_memory.not_stored
+        assert [one.id for one in manager.view.sign_ins.values()] == [stored.id]
+        assert [(await one.request("GET", "/page/"))[0] for one in (early, late)] == [200, 200]
+
+    run_scenario(f"0.0.0.0:{free_port()}", scenario)
 
 
 def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None:

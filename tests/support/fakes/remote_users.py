@@ -13,8 +13,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.docker_api.router import DockerApi
-from stackd.daemon.listeners.dashboard import UserClient
 from stackd.daemon.roles.base import MANAGER
+from stackd.daemon.roles.dashboard_sessions import UserClient
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveUser
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
@@ -68,7 +68,7 @@ class RemoteUsers:
 
     def dashboard(self, name: str) -> UserClient:
         """Return the client of a new dashboard session."""
-        node: Any = SimpleNamespace(calls=lambda: self.calls, view=lambda: self.manager.view)
+        node: Any = SimpleNamespace(calls=lambda: self.calls, writer=lambda: self.manager.writer)
         return UserClient(node, self.manager.view.users[name])
 
     async def open(self, name: str, request: str, body: object = None) -> tuple[int, asyncio.StreamReader]:

@@ -8,7 +8,7 @@ from typing import Any, get_args
 import pytest
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.admit import inputs, restore_inputs, run_inputs
+from stackd.engine.admit import inputs, restore_inputs, run_inputs, sign_in_inputs
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
@@ -24,6 +24,7 @@ from tests.support.builders.network import a_network
 from tests.unit.engine.test_backup_records import a_database
 from tests.unit.engine.test_ca import AUTHORITY, ROTATION
 from tests.unit.engine.test_named_objects import SITE, a_file, content, with_config
+from tests.unit.engine.test_sign_ins import a_link
 
 Command = tuple[type, dict[str, Any]]
 
@@ -51,6 +52,9 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.SetBackupTarget, {"name": "b", "target": BackupTarget(name="b", location="/b", sealed=b"", created_at=START)}
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
+    yield sign_in_inputs.CreateSignIn, {"link": a_link(cluster, "one")}
+    yield sign_in_inputs.UseSignIn, {"id": "one", "cookie_digest": b"cookie"}
+    yield sign_in_inputs.RevokeSignIns, {"ids": ("one",)}
     yield inputs.RemoveUser, {"name": "ann"}
     source = Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True, manages_cluster=True)
     yield inputs.PutSource, {"source": source}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -54,28 +55,28 @@ def code_of(signin: SessionStore) -> str:
 
 
 def cookie_of(signin: SessionStore, address: str = HERE) -> str:
-    return signin.sign_in(request_head(address), code_of(signin))["Set-Cookie"].partition(";")[0]
+    return asyncio.run(signin.sign_in(request_head(address), code_of(signin)))["Set-Cookie"].partition(";")[0]
 
 
 def test_sign_in_code_works_only_once(signin: SessionStore) -> None:
     link = signin.invite(ANNS, SESSION_SECONDS)
     assert link.startswith(f"{HERE}/#")
     code = link.partition("#")[2]
-    cookie = signin.sign_in(request_head(), code)["Set-Cookie"]
+    cookie = asyncio.run(signin.sign_in(request_head(), code))["Set-Cookie"]
     assert f"Path=/{signin.base_path}/; HttpOnly; SameSite=Strict; Max-Age=3600" in cookie
     assert signin.authenticate(request_head(cookie=f"other=1; {cookie.partition(';')[0]}"), signin.base_path).cluster is ANNS
     with pytest.raises(HttpError, match="ask for one"):
-        signin.sign_in(request_head(), code)
+        asyncio.run(signin.sign_in(request_head(), code))
 
 
 def test_sign_in_rejects_a_wrong_or_expired_code(signin: SessionStore, clock: Clock) -> None:
     code = code_of(signin)
     for wrong in ("", "guessed", "é", code[:-1]):
         with pytest.raises(HttpError, match="already used"):
-            signin.sign_in(request_head(), wrong)
+            asyncio.run(signin.sign_in(request_head(), wrong))
     clock.now = CODE_SECONDS + 1
     with pytest.raises(HttpError, match="has expired"):
-        signin.sign_in(request_head(), code)
+        asyncio.run(signin.sign_in(request_head(), code))
 
 
 def test_dashboard_session_expires_after_its_lifetime(signin: SessionStore, clock: Clock) -> None:
@@ -131,7 +132,7 @@ def test_session_cookie_over_https_is_secure_and_host_only(clock: Clock) -> None
         DashboardAddress(origins=lambda: (THERE, "https://10.0.0.1:2380"), sign_in_hint="ask", base_path="page"), clock
     )
     assert signin.invite(ANNS, SESSION_SECONDS).startswith(f"{THERE}/#")
-    cookie = signin.sign_in(request_head(THERE), code_of(signin))["Set-Cookie"]
+    cookie = asyncio.run(signin.sign_in(request_head(THERE), code_of(signin)))["Set-Cookie"]
     assert cookie.startswith("__Host-stackd=")
     assert "Path=/; HttpOnly; SameSite=Strict; Max-Age=3600; Secure" in cookie
     signin.authenticate(request_head("https://10.0.0.1:2380", cookie=cookie.partition(";")[0]), "page")

@@ -36,6 +36,11 @@ _NAME = "sdproxy"
 _decode = decoder(tuple[Attachment, ...]).decode
 
 
+def proxy_dir(owner: Path) -> Path:
+    """Return the directory of the proxy of the executor whose state is in `owner`."""
+    return PROXIES_DIR / hashlib.sha256(os.fsencode(owner.resolve())).hexdigest()[:12]
+
+
 def orphans() -> Iterator[Path]:
     """Yield the directories of ingress proxies whose daemon's data directory no longer exists. No daemon would otherwise stop
     them.
@@ -61,7 +66,7 @@ class ProxyNamespace:
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner.resolve()
-        self._folder = PROXIES_DIR / hashlib.sha256(os.fsencode(self._owner)).hexdigest()[:12]
+        self._folder = proxy_dir(owner)
         self._namespace = self._folder / _NAMESPACE
         self._file = self._folder / "networks"
         self._present: tuple[Attachment, ...] | None = None
@@ -75,7 +80,7 @@ class ProxyNamespace:
         """Attach the ingress proxy's network namespace to exactly these overlay networks, creating it if needed, and return its
         path. Raises OSError.
 
-        Return None if there are no networks and the namespace was never created.
+        Return None if there are no networks and the proxy's directory doesn't exist.
         """
         wanted = tuple(attachments)
         if not wanted and not self._folder.exists():

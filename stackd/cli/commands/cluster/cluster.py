@@ -89,6 +89,7 @@ def info(invocation: Invocation) -> None:
 @click.command(
     epilog=example(
         "stackd cluster update --rebalance 2",
+        "stackd cluster update --name production --dashboard stackd.example.com",
         "stackd cluster update --autolock",
         "stackd cluster update --backup-to nas",
         "stackd cluster update --notify ops_chat",
@@ -99,6 +100,7 @@ def info(invocation: Invocation) -> None:
     )
 )
 @key_option(SETTINGS["name"])
+@key_option(SETTINGS["dashboard"])
 @key_option(SETTINGS["rebalance"])
 @key_option(SETTINGS["audit_days"], type=click.IntRange(1, 3650))
 @key_option(SETTINGS["history"])
@@ -130,6 +132,7 @@ def info(invocation: Invocation) -> None:
 def update(
     invocation: Invocation,
     name: str | None,
+    dashboard: str | None,
     rebalance: int | None,
     history: int | None,
     audit_days: int | None,
@@ -165,6 +168,7 @@ def update(
         raise click.UsageError("--acme-dns-secret requires --acme-dns PROVIDER")
     request = ClusterRequest(
         name=name,
+        dashboard=dashboard,
         history=history,
         audit_days=audit_days,
         rebalance=rebalance,
@@ -201,6 +205,7 @@ def update(
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         _check_applied("--acme-dns", acme_email != "off" and request.acme_dns, settings.acme_dns)
         _check_applied("--name", name, settings.name)
+        _check_applied("--dashboard", dashboard != "off" and dashboard, settings.dashboard_url)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
         _check_applied("the log options", (log_retention, log_max_size) != (None, None), settings.log_max_bytes)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from stackd.engine.admit.commands.sign_ins import end_sign_ins
 from stackd.engine.admit.inputs import Applied, CreateAuthority, FinishRootRotation, RotateRoot, RotateToken
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
@@ -62,6 +63,7 @@ def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
             version=draft.next_version,
         )
     )
+    end_sign_ins(draft, "the root certificate was rotated")  # a revoked certificate may have created them
     draft.event("cluster.root", "cluster", "root certificate rotation completed; new join tokens were generated")
     return Applied(changed=True, version=draft.next_version)
 

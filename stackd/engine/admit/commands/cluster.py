@@ -9,6 +9,7 @@ import msgspec
 
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
+from stackd.engine.admit.commands.dashboard_host import with_dashboard_host
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
 from stackd.engine.admit.commands.notifications import with_notification_targets
@@ -86,6 +87,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.docker_ingress is not None:
         changed = msgspec.structs.replace(changed, docker_ingress=given.docker_ingress)
     changed = with_ingress_settings(draft, changed, given.ingress)
+    changed = with_dashboard_host(draft, changed, given.dashboard)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)
     if given.allow or given.disallow:

@@ -6,6 +6,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from stackd.engine.admit.commands.sign_ins import end_sign_ins
 from stackd.engine.admit.data_inputs import (
     DataReport,
     ReportClusterRestore,
@@ -61,6 +62,7 @@ def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
             _record_duplicates(draft, given)
         case ReportClusterRestore():
             _record_cluster_restore(draft)
+            end_sign_ins(draft, "the cluster was restored")  # the backup lacks the later revocations
         case other:
             assert_never(other)
     changed = draft.savepoint() != before

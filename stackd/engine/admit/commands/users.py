@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.environment_keys import unbind_removed
+from stackd.engine.admit.commands.sign_ins import end_sign_ins
 from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
@@ -50,6 +51,7 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
     if present is None or (oidc is not None and present.oidc != oidc):  # a new way to log in revokes the earlier credentials
         # The version makes the generation unique if the time hasn't advanced, and the time does so after a restore.
         user = replace(user, generation=draft.now + draft.next_version)
+        end_sign_ins(draft, "the user logs in differently now", user=given.name)
     user = replace(user, role=given.role, limit=limit, oidc=oidc, version=draft.next_version)
     draft.put(user)
     draft.event("cluster.user", given.name, f"granted {_describe_rights(user)}", principal=given.principal)
@@ -57,13 +59,14 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
 
 
 def remove_user(draft: Draft, given: RemoveUser) -> Applied:
-    """Remove a remote user, which revokes all of the user's certificates."""
+    """Remove a remote user, which revokes all of the user's certificates and sign-ins."""
     if given.name not in draft.users:
         raise Refusal(
             "cluster.user.unknown", f'no user named "{given.name}"', "run `stackd cluster ca users` to list the users"
         )
     draft.delete(User, given.name)
     unbind_removed(draft)
+    end_sign_ins(draft, "the user was removed", user=given.name)
     draft.event("cluster.user", given.name, "removed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

@@ -2,7 +2,7 @@
 
 The check compares what the services use before and after the command. So it covers routes and proxy labels however they were
 submitted, and a source can keep deploying what it already uses. The unrestricted `host` permission allows sharing between
-sources. It does not allow two services on the same host name and path.
+sources. It does not allow two services on the same host name and path, or any on that of the dashboard.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from stackd.engine.state.ownership import (
     versions_of,
     volume_claims,
 )
-from stackd.engine.state.routes import has_ingress_node, label_routing, routes_from_labels
+from stackd.engine.state.routes import dashboard_host, has_ingress_node, label_routing, routes_from_labels
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.stack import ROUTE_RULES_LEVEL, Route
@@ -64,6 +64,9 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
         known_volumes = {claim.name for version in known for claim in volume_claims(view, version)}
         routes += (claim for claim in route_claims(view, service) if claim.key not in known_routes)
         volumes += (claim for claim in volume_claims(view, service) if claim.name not in known_volumes)
+    if reserved := [claim for claim in routes if claim.route.host == dashboard_host(view)]:
+        refused = msgspec.structs.replace(_violation(reserved[0], "the dashboard"), hint="use another host name")
+        raise Refusal(refused.code, refused.message, refused.hint, (refused,))
     if routes or volumes:
         _check_duplicates(view, [claim for claim in routes if not _was_in_labels(view, claim, before)])
         unaffected = (row for name, row in _services_of(view, stacks).items() if name not in after)

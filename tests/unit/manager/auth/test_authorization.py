@@ -97,6 +97,7 @@ VIEWER = """
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss
+    Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}
@@ -112,6 +113,7 @@ LIMITED = """
     Control: EnvironmentKeys
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
+    Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
     Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanAction RunAction
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
@@ -133,6 +135,7 @@ A_WORKER = """
 """
 A_MANAGER = f"""{A_WORKER}
     Cluster: BecomeManager MoveManager NameSource
+    Control: UseSignIn
     Content: Hold
 """
 CALLERS = {
@@ -192,6 +195,7 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("manager", "DetachContainer"),
         ("manager", "Fetch"),
         ("manager", "Hold"),
+        ("manager", "UseSignIn"),
         ("manager", "BecomeManager"),
         ("manager", "MoveManager"),
         ("manager", "NameSource"),

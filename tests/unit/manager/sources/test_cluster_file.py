@@ -28,6 +28,7 @@ from tests.support.builders.planned_source import PlannedSource, app
 EVERYTHING = f"""
 settings:
   name: production
+  dashboard: Stackd.test
   rebalance: 2
   audit_days: 30
   history: 7
@@ -294,7 +295,7 @@ def test_a_plan_lists_entries_without_their_secrets():
     async def story(cluster):
         cluster.commit(FILES | {CLUSTER_FILE: EVERYTHING})
         plan = await cluster.plan()
-        assert {"+ create users.ann  (.stackd-cluster.yaml:31)", "    password: (hidden)"} <= set(plan.outline)
+        assert {"+ create users.ann  (.stackd-cluster.yaml:32)", "    password: (hidden)"} <= set(plan.outline)
         assert not any(secret in repr(plan) for secret in (WORD, STACK_KEY))
 
     play_managed(story)

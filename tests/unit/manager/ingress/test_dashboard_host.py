@@ -1,0 +1,74 @@
+"""The dashboard's host name is served only when it is set, and never by a stack."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import UpdateCluster, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.routes import dashboard_origins
+from stackd.ingress.desired_state import dashboard_route
+from stackd.manager.ingress.certificates import wanted_hosts
+from stackd.manager.views.dashboard_host import dashboard_problems
+from stackd.spec.stack import Route
+from tests.support.builders.engine import TEST_USER, a_spec
+from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
+
+HOST = "ui.example.com"
+CLAIMS = [
+    routed(Route(host=HOST, path="/page", port=80)),
+    labelled("~routers.a.rule=Host(`UI.example.com`)\n~routers.a.priority=999\n~services.a.loadbalancer.server.port=80"),
+]
+
+
+def serve(routes, host=HOST):
+    return routes.cluster.submit(UpdateCluster(principal=TEST_USER, dashboard=host))
+
+
+def test_route_and_certificate_follow_the_setting():
+    routes = RoutedCluster()
+    assert not routes.routes()
+    for host in (HOST, "other.test"):
+        serve(routes, host)
+        assert (routes.routes(), wanted_hosts(routes.view)) == ({host: dashboard_route(host)}, {host})
+    serve(routes, "off")
+    assert (routes.routes(), wanted_hosts(routes.view)) == ({}, set())
+
+
+@pytest.mark.parametrize("claim", CLAIMS)
+def test_stack_cannot_claim_the_name_even_if_an_admin_deploys_it(claim):
+    routes = RoutedCluster()
+    serve(routes)
+    assert "belongs to the dashboard" in routes.cluster.deploy(("web", a_spec(), claim)).message
+
+
+@pytest.mark.parametrize("claim", CLAIMS)
+def test_name_of_a_stack_is_refused_and_a_claim_that_escaped_admission_gets_no_request(claim):
+    routes = RoutedCluster()
+    before = routes.deploy(web=claim)
+    assert serve(routes).code == "deploy.route.conflict"
+    routes.put(replace(routes.view.cluster, dashboard=HOST))
+    assert routes.routes() == {HOST: dashboard_route(HOST)}
+    serve(routes, "off")
+    assert routes.routes() == before
+
+
+def test_older_entry_node_blocks_the_setting_and_is_reported_if_it_comes_later():
+    routes = RoutedCluster(has_rules=False)
+    assert serve(routes).code == "cluster.upgrading"
+    routes.put(replace(routes.view.cluster, dashboard="ui.test"))
+    assert not routes.routes()["ui.test"].servers
+    assert [one.why for one in dashboard_problems(routes.view)] == ["it runs an older stackd"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "port", "lacking"), [("on", "", "certificate"), ("8080:8443", ":8443", "certificate"), ("off", "", "entry node")]
+)
+def test_url_and_problems_follow_the_entry_nodes(entry, port, lacking):
+    routes = RoutedCluster()
+    serve(routes)
+    routes.cluster.submit(UpdateNode(id=NODE, labels=((ENTRY_LABEL, entry),), principal=TEST_USER))
+    (problem,) = dashboard_problems(routes.view)
+    assert dashboard_origins(routes.view)[0] == f"https://{HOST}{port}"
+    assert lacking in problem.why
