@@ -16,6 +16,7 @@ import msgspec
 from stackd.base.levels import downgrade
 from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.policy.ports import check_entry_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HOST
@@ -59,6 +60,8 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
     volumes: list[VolumeClaim] = []
     for service in changed:
         old = before.get(service.name)
+        if dashboard_host(view) and not _may_share(view, given, service.stack):
+            check_entry_ports(view, service, old)
         known = [] if old is None else [old, old.submitted]
         known_routes = {claim.key for version in known for claim in route_claims(view, version)}
         known_volumes = {claim.name for version in known for claim in volume_claims(view, version)}

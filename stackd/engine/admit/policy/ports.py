@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.model import Service
+from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports
 from stackd.engine.state.view import View
 from stackd.spec.stack import EndpointMode, Port, PublishMode
 
@@ -34,6 +35,18 @@ def check_ports(view: View, written: Iterable[Service]) -> None:
                     f"{service.name} publishes port {port.published}/{port.protocol}, which is already used by {holder.name}",
                     "choose another port, or remove the other service first",
                 )
+
+
+def check_entry_ports(view: View, service: Service, before: Service | None) -> None:
+    """Raise Refusal if a service starts to publish a port of the entry nodes. It would get the requests for all host names, and
+    could obtain their certificates.
+    """
+    known = _published(view, before) if before is not None else ()
+    reserved = {*DEFAULT_INGRESS_PORTS, *(port for node in view.ingress_nodes() for port in ingress_ports(node) or ())}
+    for port in _published(view, service):
+        if port.protocol == "tcp" and port.published in reserved and port not in known:
+            message = f"{service.name} publishes port {port.published}, on which the entry nodes serve the dashboard"
+            raise Refusal("deploy.port.conflict", message, f"use another port, or `x-stackd: {{route: HOST:{port.target}}}`")
 
 
 def _check_mode(service: Service, port: Port) -> None:

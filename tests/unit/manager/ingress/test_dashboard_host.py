@@ -5,14 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import UpdateCluster, UpdateNode
+from stackd.engine.admit.inputs import PutUser, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.routes import dashboard_origins
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.ingress.desired_state import dashboard_route
 from stackd.manager.ingress.certificates import wanted_hosts
 from stackd.manager.views.dashboard_host import dashboard_problems
-from stackd.spec.stack import Route
-from tests.support.builders.engine import TEST_USER, a_spec
+from stackd.spec.stack import Port, Route
+from tests.support.builders.engine import TEST_USER, a_spec, settings
 from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
 
 HOST = "ui.example.com"
@@ -72,3 +73,21 @@ def test_url_and_problems_follow_the_entry_nodes(entry, port, lacking):
     (problem,) = dashboard_problems(routes.view)
     assert dashboard_origins(routes.view)[0] == f"https://{HOST}{port}"
     assert lacking in problem.why
+
+
+def test_new_claim_of_an_entry_port_needs_host_access_while_the_dashboard_is_served():
+    routes = RoutedCluster()
+    routes.cluster.submit(UpdateCluster(principal=TEST_USER, disallow=("host",)))
+
+    def publish(*ports, role=UserRole.DEPLOYER):
+        routes.cluster.submit(PutUser(name="ann", role=role, principal=TEST_USER))
+        spec = a_spec(ports=tuple(Port(target=one, published=one) for one in ports))
+        return routes.cluster.deploy(
+            ("web", spec, settings()), role=role, principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
+        )
+
+    assert publish(80).changed
+    serve(routes)
+    assert publish(80, 8000).changed
+    assert "port 443, on which the entry nodes serve the dashboard" in publish(80, 443).message
+    assert publish(80, 443, role=UserRole.ADMIN).changed
