@@ -116,6 +116,8 @@ def _metadata(caller: Caller) -> tuple[tuple[str, bytes], ...]:
 def _error(exc: grpc.aio.AioRpcError) -> StackdError:
     if (remote_error := codec.error_in(exc.trailing_metadata())) is not None:
         return remote_error
+    if exc.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return StackdError("api.method.unknown", "the leader does not support this call: it runs an older stackd")
     reason = exc.details() or exc.code().name.lower()
     if reason.startswith(_NOT_SENT):
         return Unavailable("manager.no_leader", f"cannot reach the leader: {reason}", hint="try again in a moment")

@@ -27,13 +27,13 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
-from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.method import Caller, Empty, Unary
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.transport.forwarding import CALLER_KEY, LeaderForwarder, by_certificate
 from stackd.api.transport.mtls import Peer, TlsMaterial, secure_channel, serve_tls
 from stackd.api.transport.server import grpc_handlers
 from stackd.api.views import EventView
-from stackd.base.errors import NotFound, Unavailable
+from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -226,3 +226,17 @@ def test_metrics_count_local_forwarded_and_rejected_calls(follower: Manager) -> 
         ("Control.Services", "api.caller.forged", "here"),
     ]
     assert leader.counted == [("Control.Services", "ok", "here"), ("Control.Events", "events.gone", "here")]
+
+
+def test_call_that_an_older_leader_lacks_is_reported_as_unknown() -> None:
+    async def scenario() -> None:
+        leader, caller = Manager("m1"), Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
+        async with AsyncExitStack() as stack:
+            await leader.serve(stack)
+            forwarder = Manager("m2").forwarder_to(leader.port)
+            stack.push_async_callback(forwarder.close)
+            with pytest.raises(StackdError) as refusal:
+                await forwarder.call(Unary("Control.Newer", Empty, Empty), b"", caller)
+            assert refusal.value.code == "api.method.unknown"
+
+    asyncio.run(scenario())
