@@ -9,7 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
+from stackd.api.control.service import STACKS
+from stackd.api.rpc.method import Empty
 from tests.support.builders.stack_files import workers
 from tests.support.clients.browser import Browser
 from tests.support.hosts.namespaces import Host, loopback_host
@@ -124,3 +128,17 @@ def test_dashboard_action_does_nothing_if_its_plan_has_changed_and_then_does_wha
         assert node.services()["work_job"].replicas == 3
         browser.run(click % "Roll back")
         node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has rolled back")
+
+
+@pytest.mark.long
+def test_planned_sync_of_a_directory_undoes_a_change_by_hand(process_node):
+    node = process_node
+    node.write("work.yaml", workers(replicas=1))
+    node.converged("work_job")
+    assert node.cli("service", "scale", "work_job=0", "--override").code == 0
+    with node.client() as client:
+        request = ActionRequest(action=Action.SYNC, source=client.call(STACKS, Empty()).items[0].source)
+        plan = client.call(PLAN_ACTION, request)
+        assert "0 -> 1" in str(plan.lines)
+        client.call(RUN_ACTION, replace(request, plan=plan.digest))
+    assert node.services()["work_job"].replicas == 1

@@ -239,16 +239,6 @@ def test_limited_deployer_syncs_a_source_that_has_only_their_stacks(team):
     team.act("", "Sync now", "app:2", lambda web: web.image == "app:2" and web.converged)
 
 
-def test_sync_of_a_directory_with_a_secret_undoes_a_change_by_hand(team, tmp_path):
-    (tmp_path / "key").write_text("hunter2")
-    web = "{image: 'app:1', command: [sleep, '3600'], secrets: [key]}"
-    (tmp_path / "wiki.yaml").write_text(f"services: {{web: {web}}}\nsecrets: {{key: {{file: ./key}}}}")
-    team.cli("source", "add", "local", "--dir", tmp_path)
-    team.cli("service", "scale", "wiki_web=0", "--override", "--detach")
-    team.become("admin")
-    team.act("stack/wiki", "Sync…", "0 -> 1", lambda _: team.node.services()["wiki_web"].replicas == 1)
-
-
 def test_link_in_a_notification_leads_to_the_log_of_the_failed_task(team, tmp_path):
     with team.node.host_of.call(lambda: HTTPServer(("127.0.0.1", 0), Chat)) as chat, ExitStack() as cleanup:
         chat.messages = []

@@ -226,7 +226,11 @@ def test_plan_of_a_sync_names_no_stack_outside_the_users_limit():
 def test_sync_deploys_mounted_files_and_leaves_the_stacks_that_its_plan_says_must_wait():
     async def story(manager):
         dashboard = await Dashboard(manager).ready_for("sync")
-        blog = {"blog.yaml": app(more="volumes: ['./site:/site:ro']"), "site/index.html": "hello"}
+        blog = {
+            "blog.yaml": app(more="volumes: ['./site:/site:ro'], secrets: [key]") + "secrets: {key: {file: ./key}}",
+            "key": "hunter2",
+            "site/index.html": "hello",
+        }
         dashboard.source.commit(blog | {".stackd.yaml": "stacks: {shop: {approval: manual}}"})
         spec = manager.service("shop_web").spec
         assert "not yet: shop waits for an approval" in (await dashboard.plan("sync")).lines
