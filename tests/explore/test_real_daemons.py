@@ -25,6 +25,7 @@ REAL_SHAPES = (
     "canary",
     "approval",
 )
+NEEDS_REGISTRY = {"late-image"}
 
 
 async def results_of(run, steps):
@@ -51,7 +52,7 @@ def simulate(shape, steps, seed):
 
 def sample(shape, rng):
     """Return random steps and their simulated results. Steps are drawn again if their results depend on the exact timing."""
-    names = sorted(OPERATIONS.keys() - DATA_OPERATIONS - ({"wrong"} if shape.has_canary else set()))
+    names = sorted(OPERATIONS.keys() - DATA_OPERATIONS - NEEDS_REGISTRY - ({"wrong"} if shape.has_canary else set()))
     while True:
         steps = [Step(rng.choice(names), rng.choice((0, MID_FLIGHT_SECONDS)) if place else 0) for place in range(3)]
         try:
