@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.slots.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.state.model import Service, Task
@@ -62,15 +63,17 @@ class RunInvariants:
     def _check_replacement(self, past: View, present: View, service: Service) -> None:
         """Accept a run that begins again only if the job has changed, and nothing of the run was running or had completed."""
         before = past.services.get(service.id)
-        old, new = current_run(before) if before is not None else None, current_run(service)
+        old = current_run(before) if before is not None else None
+        new = current_run(service) or (service.runs.last if service.runs else None)  # it may end as soon as it begins
         if old is None or new is None or old.iteration == new.iteration or old.due != new.due:
             return
         self._iterations.add((service.id, new.iteration))
         self._replaced.add((service.id, old.iteration))
         for task in tasks_of_run(present, service, old.iteration):
             state = present.status_of(task.id).state
-            is_running = state in (TaskState.STARTING, TaskState.RUNNING) and not is_lost(present, task)
-            if is_running or state is TaskState.COMPLETE or task.spec == service.spec:
+            is_running = state in (TaskState.STARTING, TaskState.RUNNING)
+            would_be_retried = is_lost(present, task) and may_restart(present, task)
+            if (is_running and not would_be_retried) or state is TaskState.COMPLETE or task.spec == service.spec:
                 self._report(f"the run of {service.name} began again although its task {task.id} was {state.word}")
 
     def _check_run(self, service: Service, run: Run) -> None:

@@ -17,13 +17,14 @@ from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import running_attempts
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, has_completed, is_down, is_live
 from stackd.engine.slots.update_order import is_update_blocked
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.runs import Run, RunResult, Runs
-from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, has_process, is_terminal
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
@@ -42,7 +43,10 @@ def is_mid_run(view: View, service: Service) -> bool:
     if (run := current_run(service)) is None or not has_started(view, service):
         return False
     slots = runs_of(view, service, set())
-    return bool(run.result or slots.number_completed or slots.given_up) or any(running_attempts(view, service))
+    if run.result or slots.number_completed or slots.given_up or any(running_attempts(view, service)):
+        return True
+    lost = (task for task in tasks_of_run(view, service, run.iteration) if has_process(view.status_of(task.id).state))
+    return not all(may_restart(view, task) for task in lost)
 
 
 def with_current_version(draft: Draft, service: Service) -> Service:

@@ -130,6 +130,18 @@ def test_job_run_fails_if_its_node_is_lost() -> None:
     assert (finished(cluster).result, finished(cluster).message) == (RunResult.FAILED, "the node is down")
 
 
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB])
+def test_waiting_change_does_not_repeat_a_run_that_was_lost_and_has_no_retries(mode) -> None:
+    cluster = with_job("slow", scheduled(mode=mode))
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.run(a_spec("v2", restart=once()), scheduled(mode=mode))
+    cluster.crash(1)
+    assert finished(cluster).result is RunResult.FAILED
+    assert cluster.event_kinds().count("job.started") == 1
+    assert cluster.service().next is None
+
+
 def test_paused_schedule_starts_no_runs_and_does_not_catch_up_when_resumed() -> None:
     cluster = with_job()
     cluster.submit(PauseService(name=JOB, principal=TEST_USER))
