@@ -26,6 +26,7 @@ from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkServi
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 from tests.chaos import network_churn
 from tests.support.builders.docker import a_context, shell
+from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
     from tests.integration.docker.conftest import DockerHarness
@@ -122,6 +123,10 @@ def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_star
             with pytest.raises(TaskFault, match='exec: "nothing": executable file not found') as fault:
                 await running(executor, with_overlay(a_context(("nothing",)), {"front": "10.9.0.4"}))
             assert fault.value.code == "agent.docker.start"
+
+            bench.dockerd.import_image("broken:1", busybox_archive(), 'ENTRYPOINT ["/missing"]')
+            with pytest.raises(TaskFault, match='exec: "/missing"'):
+                await running(executor, with_overlay(a_context(("--option",), image="broken:1"), {"front": "10.9.0.5"}))
 
     run(scenario)
 

@@ -59,6 +59,8 @@ class ContainerInfo:
     """The health check with the image's defaults."""
     started_at: Instant = Instant(0)
     last_probe_at: Instant = Instant(0)
+    command: tuple[str, ...] = ()
+    """The program and its arguments, with the image's defaults and without stackd's wrapper."""
 
     @property
     def started(self) -> bool:
@@ -90,6 +92,8 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
     probes = health.get("Log") or [{}]
     own = config.get("Labels") or {}
     networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
+    command = (*(config.get("Entrypoint") or ()), *(config.get("Cmd") or ()))
+    has_start_gate = command[:1] == (START_GATE_PATH,)
     return ContainerInfo(
         id=inspected["Id"],
         task_id=TaskId(own.get(TASK_LABEL, "")),
@@ -108,7 +112,8 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         addresses=_addresses(networks),
         networks=tuple(networks),
         hostname=config.get("Hostname") or "",
-        has_start_gate=(config.get("Entrypoint") or [""])[0] == START_GATE_PATH,
+        has_start_gate=has_start_gate,
+        command=command[1:] if has_start_gate else command,
         image_port=lowest_tcp_port(config.get("ExposedPorts") or ()),
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),

@@ -261,8 +261,7 @@ class ContainerNetworks:
             exec_errno = await asyncio.to_thread(start_gate.open_gate, directory / _START_GATE, is_alive, on_open)
             on_open()  # it may have passed the gate earlier
             if exec_errno:
-                command = [*(context.spec.container.entrypoint or ()), *(context.spec.container.command or ())]
-                raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, command))
+                raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, container.command))
 
     def abort_start(self, task_id: TaskId) -> None:
         """Make a container exit if stackd's entrypoint wrapper is still holding back its program until the networks are ready.
