@@ -331,9 +331,10 @@ def _last_good(view: View, source: str) -> Revision:
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     if len(sources) > 1 and (own := managing_source(view)) and not any(row.stacks for row in revisions_of(view, own.name)):
         sources.discard(own.name)  # a cluster file is never rolled back
-    if len(sources) != 1:
-        names = ", ".join(sorted(sources))
-        message = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
+    if not sources:
+        raise Refused("revision.whose", "no source has deployed anything", hint=f"specify a revision: {_LIST_HINT}")
+    if len(sources) > 1:
+        message = f"there are revisions of several sources: {', '.join(sorted(sources))}"
         raise Refused("revision.whose", message, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
     (source,) = sources
     good = last_good_revision(view, source)
