@@ -29,8 +29,8 @@ def check_firewall(facts: HostFacts) -> Finding:
     return Finding(
         name="firewall",
         level=Level.WARNING,
-        message=f"{name} is active, but published ports bypass it. A cluster needs {facts.vxlan_port}/udp "
-        f"and {WIREGUARD_PORT}/udp open between nodes, {tcp_ports}/tcp on managers, and 80/tcp and 443/tcp on entry nodes",
+        message=f"{name} is active, but published ports bypass it. A cluster needs {facts.vxlan_port}/udp, "
+        f"{WIREGUARD_PORT}/udp and {tcp_ports}/tcp open between nodes, and 80/tcp and 443/tcp on entry nodes",
         remedy=f"for the address of each other node, run `{'` and `'.join(commands)}`; to restrict published ports, see "
         "docs/operations/firewalls.md",
         matters=True,
