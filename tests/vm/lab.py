@@ -6,14 +6,13 @@ node1 is the manager, and runs containers without Docker, beside a running Docke
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from tests.manual.pages import Page
 from tests.support.images.archives import busybox_image, entry, layer
 from tests.vm.guest import AS_NEIGHBOR, Guest, eventually, output_of
-from tests.vm.image import CHECKOUT
 
 IMAGE = "probe:1"
 WEB_SERVER = ["httpd", "-f", "-p", "80", "-h", "/www"]
@@ -27,9 +26,7 @@ exec sh -c "$(httpd -d "$QUERY_STRING")" 2>&1
 
 def commands_in(page: str, heading: str, starting: str = "") -> str:
     """Return the first code block below a heading of a page in docs/, or the first one that starts with `starting`."""
-    section = (CHECKOUT / "docs" / page).read_text().partition(f"# {heading}\n")[2]
-    blocks = re.findall(r"^ *```\w*\n(.*?)^ *```", section, re.DOTALL | re.MULTILINE)
-    return next(block for block in blocks if block.lstrip().startswith(starting))
+    return next(block.text for block in Page(page).blocks if block.heading == heading and block.text.startswith(starting))
 
 
 def run_in_task(address: str, port: int, script: str) -> str:

@@ -16,6 +16,7 @@ import pytest
 from stackd.api.control.registries import LOG_IN, LoginRequest
 from stackd.images.logins import RegistryLogin
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from tests.manual.pages import Page, shows
 from tests.support.builders.managed_cluster import RECOVERY_KEY, STACK_KEY, sealed
 from tests.support.builders.sources import Repository
 from tests.support.hosts.cluster import cluster_of
@@ -28,6 +29,7 @@ pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(1500)
 needs_shop = pytest.mark.needs("haproxy", "restic", "postgres", "applications", "registry")
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "stacks" / "shop"
+PAGE = Page("operations/rebuild.md")
 SECONDS = 400.0
 NEED_DATABASE = {"shop_db", "shop_web", "shop_worker", "shop_proxy"}
 BACKED_UP = "release 1: 5 orders, 5 shipped"
@@ -39,7 +41,12 @@ class Site:
     def __init__(self, home, network):
         self.home, self.network, self.cluster, self.registry = home, network, None, ""
         self.repository, self.key = Repository(home / "ops"), home / "recovery.txt"
-        self.init = ("cluster", "init", "--git", self.repository.path, "--path", "cluster", "--manage-cluster")
+
+    def arguments(self, block, number=0):
+        """Return the arguments of a command of the page, with this site's paths. Tests choose the node themselves."""
+        path = self.repository.path
+        words = {"https://git.example.com/ops.git": path, "cluster/": path / "cluster", "recovery.txt": self.key}
+        return [words.get(word, word) for word in block.command(number).removesuffix(" --node east").split()[1:]]
 
     @contextmanager
     def new_hosts(self, number):
@@ -60,23 +67,23 @@ class Site:
 
     def export(self):
         """Export the cluster into the repository, and return its file without the node IDs."""
-        self.run("cluster", "export", self.repository.path / "cluster", "--force")
+        self.run(*self.arguments(PAGE["Prepare", 1]), "--force")
         return re.sub(r" +id: \w+\n", "", (self.repository.path / "cluster" / CLUSTER_FILE).read_text())
 
     def commit_export(self):
         text = self.export()
         self.repository.commit({}, "export the cluster")
         if "\n  cluster:" not in text:
-            self.run("source", "add", "cluster", *self.init[2:])
+            self.run(*self.arguments(PAGE["Prepare", 2]))
         self.run("sync", "cluster")
         self.run("plan", "--source", "cluster", "--exit-code")
-        self.run("approve", "cluster")
+        self.run(*self.arguments(PAGE["Prepare", 2], 1))
 
     def gaps(self):
         return {f"{one['kind']} {one['subject']}" for one in self.run("plan", "--rebuild", "-o", "json").json()["gaps"]}
 
     def rebuild(self, *options, code=0):
-        return self.run(*self.init, "--age-key", self.key, "--advertise-addr", self.cluster[0].address, *options, code=code)
+        return self.run(*self.arguments(PAGE["Rebuild"]), "--advertise-addr", self.cluster[0].address, *options, code=code)
 
     def join_others(self, output):
         """Run the join commands that a rebuild has printed."""
@@ -146,7 +153,7 @@ def open_shop(site):
     site.run("node", "update", "--label-add", "disk=ssd", last.name)
     site.run("secret", "keygen")
     site.run("secret", "encrypt", site.repository.path / "stacks/shop/password.txt")
-    site.run("secret", "keygen", "--recovery", site.key)
+    site.run(*site.arguments(PAGE["Prepare"]))
     site.repository.commit({}, "release 1")
     site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
     site.run("sync", "--wait")
@@ -198,6 +205,10 @@ def test_a_single_host_comes_back_with_one_command(shop):
     with shop.new_hosts(1) as old:
         old.form(1)
         open_shop(shop)
+        shop.repository.commit({f"cluster/{CLUSTER_FILE}": shop.export().replace("    labels:\n      disk: ssd\n", "")})
+        block = PAGE["Find out what would be lost"]
+        assert shows(block.commands()[0][1], shop.run(*shop.arguments(block)).out, "west", "shop_data")
+        shop.commit_export()
         shop.run("volume", "backup", "shop_pgdata")
         shop.run("plan", "--rebuild", "--exit-code")
         before = shop.export()

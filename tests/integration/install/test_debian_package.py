@@ -2,12 +2,12 @@
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from stackd.util.build_commit import build_commit
+from tests.manual.pages import Page
 from tests.support.hosts.debian_tree import DebianTree
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "debootstrap"), pytest.mark.timeout(1800)]
@@ -28,7 +28,9 @@ LIBRARIES = "apprise, bcrypt, _cffi_backend, cryptography.x509, grpc, msgspec, p
 @pytest.fixture(scope="module")
 def package(tmp_path_factory):
     out = tmp_path_factory.mktemp("deb")
-    subprocess.run([sys.executable, CHECKOUT / "packaging/deb/build.py", "--out", out], check=True)
+    install_tools, build = Page("getting-started/install.md")["Build the package"].text.splitlines()
+    subprocess.run([*install_tools.split(), "--simulate"], check=True)  # a test installs nothing on this machine
+    subprocess.run([*build.split(), f"DEB_ARGS=--out {out}"], cwd=CHECKOUT, check=True)
     return next(out.iterdir())
 
 

@@ -37,12 +37,14 @@ exec postgres -k /tmp -c listen_addresses= -c shared_buffers=16MB
 
 
 def read_pages():
-    """Return the commands and the stack files of the pages, each by heading."""
+    """Return the commands and the files of the pages, each by heading."""
     commands, files, heading = {}, {}, ""
     for part in (part for page in PAGES for part in _PART.finditer(page.read_text())):
         heading = part["heading"] or heading
         if part["language"] == "yaml":
             files[heading] = YAML(typ="safe", pure=True).load(part["text"])
+        elif part["language"] == "text":
+            files[heading] = part["text"]
         elif part["cell"] or part["language"] == "":
             commands.setdefault(heading, []).extend(map(str.strip, (part["cell"] or part["text"]).splitlines()))
     return commands, files

@@ -10,6 +10,7 @@ import pytest
 from stackd.security.age import new_identity, recipient_of
 from tests.integration.backup.test_backup_servers import s3_server
 from tests.integration.recovery.manual import COMMANDS, FILES, PASSWORD, reader_of
+from tests.manual.reader import stand_in
 from tests.support.images.archives import busybox_image, docker_archive
 from tests.support.servers.git import SSH_PORT, ssh_server
 
@@ -36,6 +37,32 @@ def back_up(user, **words):
 
 def test_every_section_with_commands_is_followed_by_a_test():
     assert set(re.findall(r'user\.follow\(\s*"([^"]+)"', Path(__file__).read_text())) == set(COMMANDS)
+
+
+def test_every_file_of_the_pages_is_used_by_a_test():
+    assert set(re.findall(r'(?:FILES\[|shop\((?:heading=)?)"([^"]+)"', Path(__file__).read_text())) == set(FILES)
+
+
+def test_a_missing_volume_is_restored_and_a_lost_cache_starts_empty(executor, tmp_path):
+    with reader_of(executor, 1, tmp_path) as user:
+        user.follow("Add a backup target", 0)
+        user.deploy(shop("Restore when missing"))
+        user.add_row(2)
+        back_up(user)
+        user.lose_host()
+        user.manager.start()
+        user.cluster.form(1)
+        user.follow("Add a backup target", 0)
+        user.deploy(shop("Restore when missing"))
+        assert user.rows() == [1, 2]
+
+        user.manager.load_image(stand_in("redis:7"))
+        user.write("app.yaml", FILES["Data that may be lost"])
+        user.type("stackd apply -f app.yaml")
+        user.type("stackd exec app_cache touch /data/key")
+        user.delete_volumes(user.manager)
+        user.manager.start()
+        user.until(lambda: user.attempt("stackd exec app_cache find /data").stdout == "/data\n", "the cache starts empty")
 
 
 def test_back_up_restore_inspect_lose_and_delete_a_volume(executor, tmp_path):
@@ -76,7 +103,7 @@ def test_back_up_to_sftp_and_s3_and_rename_a_volume(executor, tmp_path):
         shutil.copy(keys / "deploy", tmp_path / "key")
         (tmp_path / "hosts").write_text(f"[127.0.0.1]:{SSH_PORT} {(keys / 'host.pub').read_text()}")
         (tmp_path / "offsite.env").write_text(
-            f"RESTIC_PASSWORD={PASSWORD} AWS_ACCESS_KEY_ID=some-id AWS_SECRET_ACCESS_KEY=some-key"
+            FILES["Add a backup target"].replace("...", "{}").format(PASSWORD, "some-id", "some-key")
         )
         user.words["sftp:ann@office.example.com:/backups"] = f"sftp://root@127.0.0.1:{SSH_PORT}/{tmp_path}/sftp"
         user.words["s3:https://s3.example.com/backups"] = bucket
@@ -199,10 +226,10 @@ def test_lose_the_quorum_and_then_damage_the_data_directory(executor, tmp_path):
         user.words |= {"OLD-NODE": user.manager.id, "cluster/state.backup": "shop.backup"}
         user.manager.clear()
         user.follow("Backup", 1)
-        user.follow("A damaged data directory", *((0, 1, 2) if executor == "process" else (0,)))
+        user.follow("A damaged data directory", *((0, 1, 2, 3) if executor == "process" else (0, 1)))
         user.follow("Restore", 2, 3)
         user.type("stackd image push --file postgres.tar")
         user.await_old_node()
         assert f"`stackd node rm {user.words['OLD-NODE']}`" in " ".join(user.type("stackd status").split())
-        user.follow("A damaged data directory", 3, 4, 5)
+        user.follow("A damaged data directory", 4, 5, 6)
         assert user.rows() == [1, 2]
