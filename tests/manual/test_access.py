@@ -1,0 +1,96 @@
+"""Users, the audit log, allowlists and the cluster's keys."""
+
+import json
+import re
+
+import pytest
+
+from tests.manual.machines import deploy_shop, operator_of, task_ids, type_until, web_stack
+from tests.manual.pages import Page
+from tests.support.builders.sources import Repository
+
+PAGE = Page("operations/access.md")
+LIMITED = Page("operations/limited-users.md")
+
+
+@PAGE.followed("Add a user", "Create a token for CI", "Change a role or revoke access", "The audit log")
+def test_users_deploy_until_they_are_revoked_and_the_audit_log_names_them(tmp_path):
+    with operator_of(tmp_path) as user:
+        deploy_shop(user)
+        user.follow(PAGE["Add a user"])
+        assert "shop" in user.follow(PAGE["Add a user", 1])
+        user.type("stackd service scale shop_web=2 --context shop")
+        assert "api.access.denied" in user.type("stackd cluster join-token worker --context shop", code=3)
+        user.type(f"{PAGE['Create a token for CI'].command()} >token")
+        user.type("STACKD_CONTEXT=$(cat token) stackd service scale shop_web=1")
+        user.follow(PAGE["Change a role or revoke access"])
+        user.follow(PAGE["Add a user", 1], 1, code=3)
+
+        assert {"ann", "ci"} <= set(re.findall(r"\w+", user.follow(PAGE["The audit log"], 0, 1)))
+        *_, seen, last = map(json.loads, (tmp_path / "audit.jsonl").read_text().splitlines())
+        assert json.loads(user.follow(PAGE["The audit log"], 2, words={"4711": seen["seq"]})) == last
+        assert "365 days" in user.follow(PAGE["The audit log"], 3)
+
+
+@LIMITED.followed()
+def test_a_limited_user_deploys_only_its_stacks_and_host_names(tmp_path):
+    def apply(stack, host):
+        file = user.write(f"{stack}.yaml", web_stack(**{"x-stackd": {"route": f"{host}:8000"}}))
+        return user.attempt(f"STACKD_CONTEXT=$(cat token) stackd apply --detach -f {file}").stdout
+
+    with operator_of(tmp_path) as user:
+        user.image("web:1")
+        user.type(f"{LIMITED['Users who are limited to stacks'].command()} >token")
+        apply("shop-pr-1", "one.preview.example.com")
+        assert "policy.limit" in apply("shop-pr-2", "a.b.preview.example.com")
+        assert "api.access.denied" in apply("blog", "blog.preview.example.com")
+        assert list(user.manager.services()) == ["shop-pr-1_web"]
+        assert "*.preview.example.com" in user.type(LIMITED.quoted("stackd cluster ca users"))
+
+
+@pytest.mark.needs("git")
+@PAGE.followed("Change the allowlist")
+def test_the_allowlist_of_a_source_replaces_that_of_the_cluster(tmp_path):
+    def commit(**settings):
+        repository.commit({"shop.yaml": json.dumps(web_stack(deploy={"replicas": 0}, **settings))})
+        return user.attempt("stackd sync --wait")
+
+    repository, block = Repository(tmp_path / "ops"), PAGE["Change the allowlist"]
+    with operator_of(tmp_path, environment={"REGION": "north"}) as user:
+        assert "/data, /media, /mnt, /srv" in user.follow(block, 0)
+        repository.commit({"shop.yaml": json.dumps(web_stack(deploy={"replicas": 0}))})
+        user.type(f"stackd source add main --git {repository.path}")
+        assert "policy.path" in commit(devices=["/dev/dri/card0"]).stdout
+        user.follow(block, 1)
+        user.type("stackd sync --wait; stackd cluster update --allow-add host")
+        user.follow(block, 2)
+        assert "policy.host" in commit(privileged=True).stdout
+
+        commit()
+        user.follow(PAGE["Change the allowlist", 1], 0)
+        assert commit(environment={"PLACE": "${REGION}"}).returncode == 0
+        assert "north" in user.type("stackd service inspect shop_web")
+        assert "policy.path" in commit(volumes=["/data:/data"]).stdout
+        user.follow(PAGE["Change the allowlist", 1], 1)
+        user.type("stackd sync --wait")
+
+
+@PAGE.followed("Certificates of nodes", "Rotate the root certificate", "Autolock")
+def test_a_cluster_with_its_own_root_is_rotated_locked_and_unlocked(tmp_path):
+    with operator_of(tmp_path, managers=0) as user:
+        options = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=own -days 900 -keyout root.key -out root.pem"
+        user.type(f"{PAGE.quoted('openssl req')} {options}")
+        user.follow(PAGE["Certificates of nodes"])
+        deploy_shop(user)
+        tasks = task_ids(user)
+        user.follow(PAGE["Add a user"])
+        assert (tmp_path / "root.pem").read_text().splitlines()[2] in (tmp_path / "ann.json").read_text()
+        assert "ann" in user.follow(PAGE["Rotate the root certificate"])
+        user.type("stackd status --context ./ann.json", code=1)
+
+        key = re.search(r"^    (\S+)$", user.follow(PAGE["Autolock"], 0), re.MULTILINE)[1]
+        user.type("systemctl restart stackd")
+        type_until(user, "stackd status", "daemon.locked")
+        user.type(f"echo {key} | {PAGE['Autolock'].command(1)}")
+        assert key in user.type(PAGE.quoted("stackd cluster unlock-key"))
+        assert task_ids(user) == tasks
