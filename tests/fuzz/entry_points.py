@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control import cluster_file, commits, environment_keys, plans, restores, runs, urls
+from stackd.api.control import actions, cluster_file, commits, environment_keys, restores, runs, sign_ins, urls
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
@@ -35,7 +35,7 @@ from stackd.engine.check import check_state
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
-from stackd.engine.state.values import Availability, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager import views as manager_views
 from stackd.manager.core.reply import accepted
 from stackd.security.age import recipient_of
@@ -154,8 +154,15 @@ _OPERATIONS = (
     (commits.COMMIT_RESULT, {"source": "staging", "commit": "a1" * 20}),
     (environment_keys.ADD_ENVIRONMENT_KEY, {"name": "qa", "identity": STAGING_KEY}),
     (environment_keys.BIND_KEY, {"name": "qa", "sources": ("staging",), "users": ("ci",)}),
-    *((plans.PLAN_SERVICE_COMMAND, {"name": "shop_web", "command": one, "replicas": 3}) for one in plans.ServiceCommand),
-    (plans.PLAN_AVAILABILITY, {"node": "host1", "availability": Availability.DRAIN}),
+    *(
+        (actions.PLAN_ACTION, {"action": one, "service": "shop_web", "source": "staging", "node": "host1"})
+        for one in actions.Action
+    ),
+    (actions.RUN_ACTION, {"action": actions.Action.RESTART, "stack": "shop", "plan": "a1"}),
+    (control.UPDATE_CLUSTER, {"dashboard": "stackd.example.com"}),
+    (sign_ins.CREATE_SIGN_IN, {"user": "ci", "stay_seconds": 60.0}),
+    (sign_ins.SIGN_INS, {"user": "ci"}),
+    (sign_ins.REVOKE_SIGN_INS, {"user": "ci"}),
     (restores.SKIP_BACKUP, {"name": "shop"}),
     (restores.PREVIEW_DATA_ROLLBACK, {}),
     (restores.START_DATA_ROLLBACK, {}),
