@@ -56,22 +56,30 @@ def certificate(user, *names):
 
 
 @contextmanager
-def running(user, command, port=None):
+def running(user, command, port=None, on=None):
     """Run a command line in the background, wait until it listens on the port, and provide a function for its output."""
     log = user.home / f"background-{len(list(user.home.glob('background-*')))}"
-    user.type("true")
-    arguments = [*user.manager.where, *user.with_own_names, "bash", "-c", f". {user.home}/.session; {command}"]
+    node = on or user.manager
+    user.type("true", node)  # saves that node's variables in the session
+    arguments = [*node.where, *user.with_own_names, "bash", "-c", f". {user.home}/.session; {command}"]
     with (
         log.open("w") as file,
         subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env={}, process_group=0) as process,
     ):
         try:
             if port:
-                user.until(lambda: f":{port} " in user.manager.host_of.run("ss", "-Hltn"), f"{command} listens")
+                user.until(lambda: f":{port} " in node.host_of.run("ss", "-Hltn"), f"{command} listens")
             yield log.read_text
         finally:
             os.killpg(process.pid, signal.SIGKILL)
             print(f"$ {command} &\n{log.read_text()[-2000:]}")
+
+
+def sshd(user):
+    """Run an SSH server with the host key ~/host, which accepts ~/deploy_key."""
+    user.type("mkdir -p /run/sshd; ssh-keygen -qt ed25519 -N '' -f ~/host")
+    settings = f"HostKey {user.home}/host\nAuthorizedKeysFile {user.home}/deploy_key.pub\nStrictModes no\nPidFile none\n"
+    return running(user, f"/usr/sbin/sshd -De -f {user.write('sshd_config', settings)}", 22)
 
 
 def registry(user, address, pair=None, *, private=False):

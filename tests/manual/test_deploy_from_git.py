@@ -1,0 +1,161 @@
+import pytest
+
+from tests.manual.machines import operator_of
+from tests.manual.pages import Page, shows
+from tests.manual.reader import reader_of
+from tests.manual.surroundings import certificate, clone, one_service, push, running, sshd
+from tests.support.images.applications import nginx_image
+from tests.support.servers.git import https_server
+
+PAGE = Page("guides/deploy-from-git.md")
+NGINX = "user nginx; events {} http { server { root /usr/share/nginx/html; } }"
+
+pytestmark = pytest.mark.needs("git")
+
+
+def release(user, tag):
+    user.image(f"app:{tag}")
+    user.write("ops/shop.yaml", one_service(f"app:{tag}"))
+    return push(user)
+
+
+def await_release(user, tag):
+    user.until(lambda: user.images("shop_web") == [f"app:{tag}"], f"release {tag} runs")
+
+
+@PAGE.followed("Add a repository", "Which files are stacks", "Mounted files", "Errors", "What is removed")
+@pytest.mark.needs("applications")
+def test_a_repository_is_deployed_changed_and_emptied(tmp_path):
+    with reader_of(tmp_path, environment={}) as user:
+        clone(user)
+        user.image("app:1")
+        user.manager.load_image(nginx_image("nginx:1.27"))
+        contents, folder, stacks = {".stackd.yaml": {}, "stack.yaml": PAGE["Mounted files"], "nginx.conf": NGINX}, "", set()
+        for line in PAGE["Which files are stacks"].text.splitlines():
+            if line.endswith("/"):
+                folder = line
+            else:
+                name = line.split()[0]
+                user.write(f"ops/stacks/{folder}{name}", contents.get(name, one_service("app:1")))
+                stacks.update(line.split('"')[1:2])
+        user.write("ops/stacks/shop/html/index.html", "first")
+        push(user)
+        user.follow(PAGE["Add a repository"])
+        user.follow(PAGE["Add a repository", 1])
+        assert {one.stack for one in user.manager.services().values()} == stacks
+
+        user.write("ops/stacks/shop/html/index.html", "second")
+        user.type("cd stacks")
+        user.follow(PAGE["Errors"])
+        push(user)
+        user.follow(PAGE["Add a repository", 1])
+        assert user.type("stackd exec shop_web wget -qO- 127.0.0.1") == "second"
+        user.write("ops/stacks/monitoring.yaml", one_service("app:${HOME:?}"))
+        assert "monitoring.yaml:1" in user.follow(PAGE["Errors"], code=1)
+
+        user.type("git rm -rf blog monitoring.yaml")
+        push(user)
+        assert "--approve-prune" in user.attempt("stackd sync").stdout
+        assert len(user.manager.running_tasks()) == 3
+        user.follow(PAGE["What is removed"])
+        user.until(lambda: set(user.manager.services()) == {"shop_web"}, "two stacks are removed")
+
+
+@PAGE.followed("Start with a source", "Deploy from a directory")
+@pytest.mark.needs("docker")
+def test_a_new_cluster_and_a_single_node_start_with_a_source(tmp_path):
+    with reader_of(tmp_path, managers=0, docker=True) as user:
+        clone(user)
+        release(user, 1)
+        user.type(f"cd; export DOCKER_HOST={user.manager.engine.url}")
+        user.follow(PAGE["Start with a source"], 1)
+        await_release(user, 1)
+        assert [one.name for one in user.manager.status().sources] == ["main"]
+        user.type("stackd down")
+        user.manager.ended()
+
+        release(user, 2)
+        with running(user, user.reworded(PAGE["Start with a source"].command(0))):
+            await_release(user, 2)
+            user.type("stackd down")
+
+        user.write("stacks/shop.yaml", one_service("app:1"))
+        with running(user, PAGE["Deploy from a directory"].command()):
+            await_release(user, 1)
+            user.write("stacks/shop.yaml", one_service("app:2"))
+            await_release(user, 2)
+            user.type("stackd down")
+
+
+@PAGE.followed("Private repositories")
+@pytest.mark.needs("sshd", "ssh-keygen")
+def test_private_repositories_are_fetched_over_ssh_and_https(tmp_path):
+    with reader_of(tmp_path, environment={}) as user:
+        clone(user)
+        user.words = {"git@git.example.org:": f"root@git.example.org:{tmp_path}/git/"}
+        pair = certificate(user, "git.example.org")
+        release(user, 1)
+        with sshd(user):
+            fingerprint = user.type("cd; ssh-keygen -lf host").split()[1]
+            assert fingerprint in user.follow(PAGE["Private repositories"])
+            await_release(user, 1)
+
+        user.type("stackd source rm ops --with-stacks; echo old > token; echo new > new-token")
+        release(user, 2)
+        with https_server(user.manager.where, tmp_path / "git", pair, "old", 443):
+            user.type(f"{PAGE['Private repositories', 1].command()} --username deploy --ca chain.pem")
+            await_release(user, 2)
+        release(user, 3)
+        with https_server(user.manager.where, tmp_path / "git", pair, "new", 443):
+            user.type(PAGE.quoted("stackd source update ops --token-file"))
+            await_release(user, 3)
+
+
+@PAGE.followed("Require approval", "Signed commits", "Suspend a source")
+@pytest.mark.needs("ssh-keygen")
+def test_commits_wait_for_a_resumption_a_signature_and_an_approval(tmp_path):
+    def is_held(tag, reason):
+        user.words["3f2a91c0"] = release(user, tag)[:8]
+        return shows(reason, user.attempt("stackd sync --wait").stdout) and user.images("shop_web") != [f"app:{tag}"]
+
+    with reader_of(tmp_path, environment={}) as user:
+        clone(user)
+        release(user, 1)
+        user.type("stackd source add ops --git ~/git/ops.git --interval 5s; stackd sync --wait")
+        user.follow(PAGE["Suspend a source"], 0)
+        assert is_held(2, "moving the database")
+        user.follow(PAGE["Suspend a source"], 1)
+        await_release(user, 2)
+
+        key = user.type("ssh-keygen -qt ed25519 -N '' -f ~/ann; cat ~/ann.pub").split()[1]
+        user.write("ops/allowed_signers", PAGE["Signed commits"], {"AAAA...": key})
+        user.type("git config gpg.format ssh; git config user.signingKey ~/ann")
+        user.type(push_signed := "git commit -qS --allow-empty -m signed; git push -q")
+        user.follow(PAGE["Signed commits", 1])
+        assert is_held(3, "not signed")
+        user.type(push_signed)
+        await_release(user, 3)
+
+        user.type(f"stackd source update ops {PAGE.quoted('--no-signers')}")
+        user.follow(PAGE["Require approval"], 0)
+        assert is_held(4, "approval")
+        user.follow(PAGE["Require approval"], 1)
+        assert user.images("shop_web") == ["app:4"]
+
+
+@PAGE.followed("Webhooks")
+def test_a_signed_webhook_deploys_a_commit_long_before_the_next_poll(tmp_path):
+    with operator_of(tmp_path) as user:
+        clone(user)
+        release(user, 1)
+        user.type("cd; stackd source add ops --git ~/git/ops.git --interval 1h")
+        chain, key = certificate(user, "hooks.example.org")
+        user.follow(PAGE["Webhooks"])
+        user.follow(PAGE["Webhooks", 1], words={"/etc/ssl/hooks/fullchain.pem": chain, "/etc/ssl/hooks/privkey.pem": key})
+        user.type("stackd sync --wait")
+        commit = release(user, 2)
+        signature = user.type('printf {} | openssl sha256 -r -hmac "$(cat hook_secret)"').split()[0]
+        url = PAGE.quoted("https://HOST").replace("HOST", "hooks.example.org") + PAGE.quoted("?wait")
+        headers = f"-H 'X-GitHub-Event: push' -H 'X-Hub-Signature-256: sha256={signature}'"
+        assert commit[:12] in user.get(f"--cacert {chain} {headers} --json {{}} {url}")
+        await_release(user, 2)
