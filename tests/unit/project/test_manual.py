@@ -20,9 +20,9 @@ def promises():
     return [one for module in modules for test in vars(module).values() for one in getattr(test, "follows", ())]
 
 
-def test_every_block_of_a_page_with_tests_is_followed_or_marked():
+def test_every_block_is_followed_or_marked():
     followed = {(name, block.heading) for name, headings in promises() for block in Page(name).due(*headings)}
-    due = {(page.name, block.heading) for page in PAGES if page.name in dict(followed) for block in page.due()}
+    due = {(page.name, block.heading) for page in PAGES for block in page.due()}
     assert sorted(due - followed) == []
 
 
