@@ -21,10 +21,6 @@ def one_service(image, **keys):
     return {"services": {"web": service(image, **keys)}}
 
 
-def task_ids(user, name):
-    return {task.id for task in user.manager.running_tasks(name)}
-
-
 def admin_tools(user):
     """Make `sudo` and `ssh HOST` run their command on the same host, and apt only check that it could install the packages."""
     user.program("sudo", 'exec "$@"')

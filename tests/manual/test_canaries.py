@@ -1,8 +1,9 @@
 import pytest
 
+from tests.manual.machines import task_ids
 from tests.manual.pages import Page
 from tests.manual.reader import reader_of, serving
-from tests.manual.surroundings import running, task_ids
+from tests.manual.surroundings import running
 
 PAGE = Page("guides/canaries.md")
 SHOP = "registry.example.com/shop"

@@ -1,6 +1,7 @@
+from tests.manual.machines import task_ids
 from tests.manual.pages import Page, shows
 from tests.manual.reader import reader_of, serving
-from tests.manual.surroundings import admin_tools, running, service, task_ids
+from tests.manual.surroundings import admin_tools, running, service
 
 PAGE = Page("guides/everyday-commands.md")
 

@@ -1,8 +1,9 @@
 import pytest
 
+from tests.manual.machines import task_ids
 from tests.manual.pages import Page
 from tests.manual.reader import reader_of, serving
-from tests.manual.surroundings import admin_tools, builder, certificate, one_service, registry, service, task_ids
+from tests.manual.surroundings import admin_tools, builder, certificate, one_service, registry, service
 from tests.support.servers.docker_registry import USER
 
 PAGE = Page("guides/images-and-registries.md")
