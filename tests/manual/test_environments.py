@@ -57,7 +57,8 @@ def test_a_preview_is_served_at_the_printed_address(tmp_path):
         certificate(user, "*.preview.example.com")
         user.resolve("pr-7.preview.example.com")
         user.type("cat ~/chain.pem ~/key.pem | stackd secret create preview-wildcard -; stackd node update --entry on node1")
-        user.follow(PAGE["Previews"], varying=["6.1s", "Tuesday 2027-03-02 14:02"])
+        output = user.follow(PAGE["Previews"], varying=["6.1s", "Tuesday 2027-03-02 14:02"])
+        assert output.count("https://pr-7.preview.example.com") == 1
         user.until(lambda: user.get("--cacert ~/chain.pem https://pr-7.preview.example.com") == "base", "the preview answers")
         user.type(PAGE.quoted("stackd stack rm"))
         user.until(lambda: not user.manager.services(), "the preview is removed")

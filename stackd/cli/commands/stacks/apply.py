@@ -314,5 +314,7 @@ def _print_result(
         click.echo(f"Revision {response.revision[:12]}: deploying {services}." if response.changed else "Unchanged.")
     else:
         click.echo(f"Converged: {services} in {format_short_duration(waited)}.")
-    for line in (*url_lines(urls), *map(preview_line, previews)):
+    in_previews = {url for preview in previews for url in preview.urls}
+    others = [one for one in urls if one.message or one.url not in in_previews]
+    for line in (*url_lines(others), *map(preview_line, previews)):
         click.echo(line)
