@@ -206,7 +206,7 @@ def test_firewall_advice_names_the_data_path_port_of_the_cluster() -> None:
     usual = replace(SERVER, firewall=Firewall(UFW))
     assert "port 2377:2378 proto udp" in found(usual, "firewall").remedy
     advice = found(replace(usual, vxlan_port=7789), "firewall")
-    assert "7789/udp and 2378/udp" in advice.message
+    assert "7789/udp, 2378/udp" in advice.message
     assert all(f"port {port} proto udp" in advice.remedy for port in (7789, 2378))
 
 
