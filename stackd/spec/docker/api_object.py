@@ -189,16 +189,16 @@ def from_json(data: Any, kind: type[A]) -> A:
     return msgspec.convert(_normalize(data, kind), kind)
 
 
-def _normalize(data: Any, kind: type[ApiObject] | None) -> Any:
+def _normalize(data: Any, kind: type[ApiObject] | None, *, is_mapping: bool = False) -> Any:
     if isinstance(data, list):
         return [_normalize(item, kind) for item in data]
     if not isinstance(data, dict):
         return data
-    if kind is None:
-        return {name: _normalize(value, None) for name, value in data.items() if value is not None}
+    if kind is None or is_mapping:
+        return {name: _normalize(value, kind) for name, value in data.items() if value is not None}
     fields = fields_of(kind)
     return {
-        field.json_name: _normalize(value, field.nested)
+        field.json_name: _normalize(value, field.nested, is_mapping=field.is_mapping)
         for name, value in data.items()
         if value is not None and (field := fields.get(name.lower()))
     }

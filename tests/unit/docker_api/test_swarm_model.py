@@ -7,7 +7,7 @@ from stackd.docker_api.spec_format import as_swarm_stores, ignored_options_warni
 from stackd.docker_api.spec_from_json import parse_service_spec
 from stackd.http.messages import HttpError
 from stackd.spec.docker import swarm
-from stackd.spec.docker.api_object import fields_of, from_json
+from stackd.spec.docker.api_object import ApiObject, fields_of, from_json
 from tests.unit.docker_api.test_spec_json import VIEW, WEB, shown, with_container
 
 
@@ -73,3 +73,12 @@ def test_each_option_of_service_create_names_a_field_of_the_model():
             field = fields_of(kind)[name.lower()]
             assert field.json_name == name
             kind = field.nested
+
+
+class Hosts(ApiObject, frozen=True):
+    resolvers: dict[str, swarm.Dns]
+
+
+def test_mapping_of_objects_keeps_its_keys_and_matches_their_fields_in_any_case():
+    read = from_json({"Resolvers": {"East": {"search": ["east.test"]}, "West": None}}, Hosts)
+    assert read.to_json() == {"Resolvers": {"East": {"Search": ["east.test"]}}}
