@@ -192,7 +192,7 @@ def describe_blocking_task(view: View, service: Service) -> str:
     for task in tasks:
         if is_unplaceable(view, task):
             return f"a node for {task_name(service, task)}: {view.status_of(task.id).error}"
-    for task in tasks:
+    for task in sorted(tasks, key=lambda task: task.desired is TaskState.READY and task.gate is None):  # prepared ones last
         if view.status_of(task.id).state is not TaskState.RUNNING:
             return f"{task_name(service, task)}: {explain_task(view, task)}"
     return "cause unknown"

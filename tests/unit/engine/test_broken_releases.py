@@ -281,3 +281,10 @@ def test_paused_global_release_puts_no_earlier_version_on_a_node_that_it_exclude
     assert shop.images() == ["v1", "v1"]
     shop.release("v2")
     assert shop.images() == ["v2"] * 3
+
+
+def test_stalled_update_names_the_starting_task_and_not_a_prepared_one():
+    shop = Shop(progress_deadline_ns=5 * SECOND)
+    shop.report(max(shop.running(), key=lambda task: task.slot), TaskState.FAILED, error="exit 1")
+    shop.release("hung")
+    assert "shop_web.3" in shop.view.rollouts[shop.service().id].message
