@@ -146,29 +146,31 @@ def _survey(slots: SlotSet) -> tuple[list[UpdateSlot], list[UpdateSlot]]:
 def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     """Stop the tasks of a replica that a rolling update has made redundant, and return the replica's progress in the update.
 
-    All old tasks are redundant once the new one has run long enough to be trusted (its probation). Before that, only the newest
-    running old task that is not on probation itself is kept, with its replacement if it is moving to another node. Replacements
-    created in advance for an outdated spec are removed.
+    All old tasks are redundant once the new one has run long enough to be trusted (its probation). Before that, only the best
+    old task is kept, with its replacement if it is moving to another node. Replacements created in advance for an outdated spec
+    are removed.
     """
     update_slot = update_slot_of(slots, slot)
     if update_slot is None or not update_slot.old:
         return update_slot
     held = [task for task in update_slot.old if slot.is_held(task)] if len(slot.live) > 1 else []
     new_runs = update_slot.new is not None and _has_stayed_up(slots, slot, update_slot.new)
-    running = [task for task in update_slot.old if _runs(slots.draft, task)]
-    running_old = next((task for task in reversed(running) if _has_stayed_up(slots, slot, task)), next(iter(running), None))
+    kept = _best_old_task(slots, slot, update_slot.old)
     for task in update_slot.old:
         if task in held:
             slots.remove(task, "created for an update that a newer one has superseded")
         elif new_runs:
             slots.stop(task, "the new task is running")
-        elif (
-            running_old is not None
-            and task.id != running_old.id
-            and not (is_move_replacement(task) and task.replaces == running_old.id)
-        ):
+        elif kept is not None and task.id != kept.id and not (is_move_replacement(task) and task.replaces == kept.id):
             slots.stop(task, "started by an update that was superseded")
     return update_slot_of(slots, slot)
+
+
+def _best_old_task(slots: SlotSet, slot: Slot, old: Sequence[Task]) -> Task | None:
+    """Return the newest task that has stayed up, or else the oldest that runs, or else one that is expected to run soon."""
+    if running := [task for task in old if _runs(slots.draft, task)]:
+        return next((task for task in reversed(running) if _has_stayed_up(slots, slot, task)), running[0])
+    return next((task for task in old if fitness_of(slots, slot, [task]) is Fitness.DOUBTFUL), None)
 
 
 def _runs(view: View, task: Task) -> bool:
@@ -244,7 +246,10 @@ def _restore_replicas(slots: SlotSet, rollout: Rollout, update_slots: Sequence[U
             continue
         has_served = any(task.spec == new.spec and has_lasted(draft, slots.service, task) for task in slot.tasks)
         is_lost = has_failed and slot.key not in kept and not has_served
-        if (is_lost or (new.replaces and is_unplaceable(draft, new))) and for_empty_slot(slots, slot) is not slots:
+        if not is_lost and not (new.replaces and is_unplaceable(draft, new)):
+            continue
+        # If only the placement has changed, a task of the earlier version counts as new too.
+        if (earlier := for_empty_slot(slots, slot)) is not slots and earlier.service.spec != new.spec:
             slots.remove(new, "the update is paused")
             fill_slot(slots, slot.key)
 
