@@ -31,6 +31,7 @@ from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
+from stackd.engine.outcome.deadlines import extend_deadlines
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
@@ -100,6 +101,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         run_stage("previews", partial(expire_previews, draft, dirty))
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
+    run_stage("deadlines", partial(extend_deadlines, draft))
     guard = _Guard(draft)
     services = list(dirty.services)
     for service_id in services:  # the list grows: dependents are reconciled after their dependency

@@ -30,6 +30,7 @@ SCENARIOS = {
     "approval late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
     "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
     "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
+    "docker good +lose-node": "the wait for a lost node doesn't fail a good release",
     "docker late-crash late-crash": "early health checks let no release spread before it is proven",
     "data stop-daemon good return-node": "a release waits for a database that runs without its daemon",
     "declared rebuild-failing-over back-up rebuild-from-git": "a rebuild survives new leaders, and can be repeated",

@@ -9,19 +9,22 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.rollout import active_rollout, describe_blocking_task, update_config_of
-from stackd.engine.slots.slots import slots_of, spec_of
+from stackd.engine.slots.slots import begins_eviction, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.model import Node, Service
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.task_waits import has_excused_wait
+from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, RestartCondition
 
@@ -44,10 +47,10 @@ def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited:
         return deadline
     at = deadline.at or after(view.now, deadline.left_ns or allowed)
     if service.iteration and view.ledger.running.count(service.id):
-        return Deadline(left_ns=Duration(max(at - view.now, 1)))
+        return Deadline(left_ns=Duration(max(at - view.now, 1)), is_extended=deadline.is_extended)
     is_only_settling = not awaited and not view.ledger.underway.count(service.id)
     if at > view.now or is_only_settling:
-        return Deadline(at=at)
+        return Deadline(at=at, is_extended=deadline.is_extended)
     at = max((after(one, allowed) for one in _progress_times(view, service, before.since)), default=at)
     return Deadline(at=at) if at > view.now else Deadline(is_missed=True)
 
@@ -104,6 +107,23 @@ def restart_deadlines(draft: Draft) -> None:
     """Give every running deadline its full time again, because nothing could progress while there was no leader."""
     for outcome in [one for state in UNFINISHED for one in draft.outcomes_in(state) if one.deadline.at]:
         draft.put(replace(outcome, deadline=Deadline()))
+
+
+def extend_deadlines(draft: Draft) -> None:
+    """Restart the deadlines of the services whose tasks are just losing their node, which says nothing about their release.
+
+    This happens once between two signs of progress. Otherwise a node that keeps failing would keep a bad release from ending.
+    """
+    if draft.level < OUTCOMES_LEVEL:
+        return
+    nodes = [node for node in map(NodeId, draft.changed(Node) | draft.changed(NodeStatus)) if begins_eviction(draft, node)]
+    tasks = (task for node in nodes for task in draft.tasks_of_node(node) if not is_terminal(draft.status_of(task.id).state))
+    for service_id in sorted({task.service_id for task in tasks}):
+        rollout, outcome = draft.rollouts.get(service_id), draft.outcomes.get(service_id)
+        if rollout is not None and rollout.state in ACTIVE and rollout.extended_at < rollout.progress_at:
+            draft.put(replace(rollout, progress_at=draft.now, extended_at=draft.now))
+        if outcome is not None and (outcome.deadline.at or outcome.deadline.left_ns) and not outcome.deadline.is_extended:
+            draft.put(replace(outcome, deadline=Deadline(is_extended=True)))
 
 
 def with_time_to_recover(view: View, service: Service, outcome: ServiceOutcome) -> ServiceOutcome:

@@ -15,6 +15,7 @@ from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
@@ -191,8 +192,16 @@ def node_condition(view: View, node_id: NodeId) -> str:
 
 def node_eviction_reason(view: View, node_id: NodeId) -> str:
     """Return the reason why all tasks must leave a node, or "". Paused, unknown and disconnected nodes keep their tasks."""
-    node = view.nodes.get(node_id)
-    status = view.node_statuses.get(node_id)
+    return _eviction_reason(view.nodes.get(node_id), view.node_statuses.get(node_id))
+
+
+def begins_eviction(draft: Draft, node_id: NodeId) -> bool:
+    """Return True if the uncommitted changes give a node a new reason to lose all its tasks."""
+    before = _eviction_reason(draft.former(Node, node_id), draft.former(NodeStatus, node_id))
+    return node_eviction_reason(draft, node_id) not in ("", before)
+
+
+def _eviction_reason(node: Node | None, status: NodeStatus | None) -> str:
     if node is None or status is None:
         return "the node was removed"
     if status.state is NodeState.DOWN and is_shutting_down(status):

@@ -58,13 +58,17 @@ class Cause(Record):
 
 
 class Deadline(Record):
-    """The progress deadline of a change: it runs until `at`, is stopped with `left_ns` to go, or has neither value."""
+    """The progress deadline of a change: it runs until `at`, is stopped with `left_ns` to go, or has neither value.
+
+    `is_extended` is True if the loss of a node has restarted it since the last progress.
+    """
 
     needs_level: ClassVar[int] = OUTCOMES_LEVEL
 
     at: Instant = Instant(0)
     left_ns: Duration = Duration(0)
     is_missed: bool = False
+    is_extended: bool = False
 
 
 class ServiceOutcome(Record, tag="service-outcome"):

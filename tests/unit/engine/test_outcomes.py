@@ -124,6 +124,19 @@ def test_time_without_a_leader_does_not_use_up_the_deadline():
     assert states(cluster) == ["rolling"]
 
 
+def test_lost_node_restarts_the_deadline_only_once_without_progress():
+    cluster = ToyCluster(nodes=3)
+    cluster.alive.clear()
+    cluster.run(a_spec(), settings(3, update=BRIEF))
+    for number in (1, 2):
+        wait(cluster, 15)
+        cluster.crash(number)
+    wait(cluster, 4)
+    assert states(cluster) == ["rolling"]
+    wait(cluster, 2)
+    assert states(cluster) == ["failed"]
+
+
 def test_deadline_of_zero_waits_forever():
     cluster = ToyCluster()
     cluster.run(a_spec(), settings(update=UpdateConfig(progress_deadline_ns=0)))

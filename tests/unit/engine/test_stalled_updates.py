@@ -140,7 +140,7 @@ def test_stalled_rollback_pauses() -> None:
     cluster = a_stuck_update(config(failure_action=FailureAction.ROLLBACK))
     cluster.rounds(28, after_ns=SECOND)
     cluster.crash(1)
-    cluster.rounds(40, after_ns=SECOND)
+    cluster.rounds(70, after_ns=SECOND)  # the deadlines of the update, from the crash on, and of the rollback
     assert rollout(cluster).state is RolloutState.ROLLBACK_PAUSED
 
 
@@ -169,6 +169,31 @@ def test_leader_change_restarts_the_progress_deadline() -> None:
     cluster.new_leader()
     assert rollout(cluster).state is RolloutState.UPDATING
     cluster.rounds(32, after_ns=SECOND)
+    assert rollout(cluster).state is RolloutState.PAUSED
+
+
+@pytest.mark.parametrize("leave", [ToyCluster.crash, ToyCluster.drain])
+def test_node_that_leaves_restarts_the_progress_deadline_only_once_without_progress(leave) -> None:
+    cluster = ToyCluster(nodes=3)
+    cluster.run(a_spec("v1"), settings(3, update=config()))
+    cluster.settle()
+    cluster.alive.clear()
+    cluster.run(a_spec("v2"), settings(3, update=config()))
+    for number in (1, 2):
+        cluster.rounds(20, after_ns=SECOND)
+        leave(cluster, number)
+    cluster.rounds(9, after_ns=SECOND)
+    assert rollout(cluster).state is RolloutState.UPDATING
+    cluster.rounds(2, after_ns=SECOND)
+    assert rollout(cluster).state is RolloutState.PAUSED
+
+
+def test_loss_of_a_node_without_tasks_of_the_service_leaves_its_progress_deadline() -> None:
+    cluster = a_stuck_update(config())
+    cluster.join(2)
+    cluster.rounds(20, after_ns=SECOND)
+    cluster.crash(2)
+    cluster.rounds(11, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
