@@ -339,9 +339,11 @@ class _UpdatePass:
         replicas that must keep waiting.
 
         A replica without a node needs no turn. One that may not be serving holds its turn until its new task is prepared, so
-        that a serving replica doesn't overtake it.
+        that a serving replica doesn't overtake it. If that task finds no node, the replica gives up its turn, but no other one
+        gets a task in its place: each would only show after scheduling that it has no node either.
         """
         later: list[UpdateSlot] = []
+        unplaceable = 0
         for update_slot in self._draft.budgeted(self._service.id, waiting):
             has_turn = free > 0 or update_slot.fitness is Fitness.UNPLACEABLE
             if has_turn and _may_start_slot(self._draft, self._config, update_slot, self._slots.wanted.spec):
@@ -350,8 +352,12 @@ class _UpdatePass:
                 continue
             later.append(update_slot)
             if has_turn and update_slot.fitness is Fitness.DOUBTFUL:
-                new = update_slot.new = update_slot.new or self._create_new_task(update_slot)
-                free -= new.gate is None and not is_unplaceable(self._draft, new)
+                if update_slot.new is None and unplaceable < free:
+                    update_slot.new = self._create_new_task(update_slot)
+                if (new := update_slot.new) is not None and is_unplaceable(self._draft, new):
+                    unplaceable += 1
+                elif new is None or new.gate is None:
+                    free -= 1
         return later
 
     def _start_slot(self, update_slot: UpdateSlot) -> None:

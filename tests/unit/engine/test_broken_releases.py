@@ -5,6 +5,9 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PauseService, RaiseLevel, RollbackService, ScaleService
+from stackd.engine.slots.slots import Slot
+from stackd.engine.slots.stability import consecutive_failures
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RolloutState
 from stackd.spec.stack import (
@@ -13,6 +16,7 @@ from stackd.spec.stack import (
     Mount,
     MountType,
     Placement,
+    Resources,
     RestartPolicy,
     ServiceMode,
     UpdateConfig,
@@ -288,3 +292,56 @@ def test_stalled_update_names_the_starting_task_and_not_a_prepared_one():
     shop.report(max(shop.running(), key=lambda task: task.slot), TaskState.FAILED, error="exit 1")
     shop.release("hung")
     assert "shop_web.3" in shop.view.rollouts[shop.service().id].message
+
+
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
+def test_release_without_room_prepares_few_tasks_however_many_replicas_are_still_new(mode):
+    cluster, wanted = ToyCluster(nodes=8), settings(8, mode=mode, update=UpdateConfig())
+    cluster.run(a_spec("v1"), wanted)
+    cluster.until(lambda: len(cluster.running()) == 8)
+    cluster.run(a_spec("v2", reservations=Resources(nano_cpus=99 * 10**9)), wanted)
+    assert len(cluster.live()) == 8 + 2
+
+
+def test_second_start_first_release_runs_no_third_task_beside_a_replica_that_is_starting():
+    shop = Shop(1, order=START_FIRST)
+    shop.alive.clear()
+    shop.crash(int(shop.running()[0].node_id[-1]))
+    shop.rounds(6, SECOND)
+    for image in ("v2", "v3"):
+        shop.report(shop.live()[-1], TaskState.STARTING)
+        shop.release(image, rounds=0)
+    shop.report(shop.live()[-1], TaskState.STARTING)
+    assert [shop._image(task) for task in shop.live()] == ["v1", "v3"]
+
+
+def test_paused_change_of_placement_gives_a_replica_the_working_version_only_once():
+    shop = Shop(2, nodes=1, parallelism=2)
+    working = shop.service().spec
+    shop.drain(1, Availability.PAUSE)
+    shop.join(2)
+    shop.release("v1", rounds=0, placement=on("node.hostname != host1"))
+    shop.until(lambda: [(task.spec != working, task.desired) for task in shop.live()] == [(True, TaskState.RUNNING)] * 2)
+    for task in shop.live():
+        shop.report(task, TaskState.FAILED, error="exit 1")
+    shop.command(ScaleService, replicas=3)
+    assert shop.progress() is RolloutState.PAUSED
+    assert [task.spec == working for task in shop.running()] == [False, True, True]
+
+
+def test_move_ends_in_the_step_in_which_its_old_task_fails():
+    shop = Shop(1, order=START_FIRST)
+    (old,) = shop.running()
+    shop.drain(int(old.node_id[-1]))
+    shop.until(lambda: len(shop.running()) == 2)
+    shop.report(old, TaskState.FAILED, error="exit 1")
+    assert [(task.replaces, task.order) for task in shop.live()] == [("", None)]
+
+
+def test_record_that_is_about_to_be_deleted_hides_no_failure_before_it():
+    shop = Shop(1)
+    for _ in range(2):
+        shop.report(shop.live()[0], TaskState.FAILED, error="exit 1")
+    first, second, live = shop.tasks()
+    slot = Slot(slot_key(live), [first, replace(second, spec="another", desired=TaskState.REMOVE), live])
+    assert consecutive_failures(shop.view, slot, live) == [first]
