@@ -46,11 +46,12 @@ from stackd.engine.slots.early_checks import grant_early_checks
 from stackd.engine.slots.lifecycle import advance_slot
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.rollout import count_failures
+from stackd.engine.slots.rollout_messages import update_rollout_message
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
-from stackd.engine.slots.updater import follow_placements, suspend_update, update, update_rollout_message
+from stackd.engine.slots.updater import follow_placements, suspend_update, update
 from stackd.engine.slots.volumes import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting

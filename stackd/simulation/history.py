@@ -11,7 +11,7 @@ from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from typing import Any
 
-from stackd.engine.slots import lifecycle, reaper, rollout, updater
+from stackd.engine.slots import lifecycle, reaper, rollout, rollout_messages, update_pass, updater
 from stackd.manager.core.cluster_time import SLOWEST
 from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.branches import BranchCoverage
@@ -46,7 +46,7 @@ MANY_NODES = 50
 as the others.
 """
 
-INSTRUMENTED_MODULES = (updater, rollout, lifecycle, reaper)
+INSTRUMENTED_MODULES = (updater, update_pass, rollout, rollout_messages, lifecycle, reaper)
 """The orchestration modules in which simulation runs must take every branch."""
 
 branches = BranchCoverage()

@@ -30,6 +30,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 SERVICES = (
     "slots/updater.py",
+    "slots/update_pass.py",
     "slots/rollout.py",
     "slots/lifecycle.py",
     "slots/restart_attempts.py",

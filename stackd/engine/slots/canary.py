@@ -24,7 +24,7 @@ from stackd.engine.slots.rollout import (
     start_rollout,
 )
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, spec_of, task_eviction_reason
+from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
 from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
@@ -46,7 +46,7 @@ def begin_canary(draft: Draft, service: Service) -> None:
         return
     wanted = DesiredSpec(draft, service)
     outdated = [task for task in _regular_tasks(draft, service) if not wanted.is_up_to_date(task)]
-    if not any(_runs(draft, task) for task in outdated):
+    if not any(is_running(draft, task) for task in outdated):
         if outdated:
             draft.event("canary.skipped", service.name, "no old task is running to compare with", stack=service.stack)
     elif any(spec_of(draft, digest).fence for digest in {service.previous.spec, *(task.spec for task in outdated)}):
@@ -102,7 +102,7 @@ def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
             tasks.append(
                 slots.create_task(slot.key, "started as a canary for the update", rollout=rollout.generation, is_canary=True)
             )
-    all_run = bool(tasks) and all(_runs(draft, task) for task in tasks)
+    all_run = bool(tasks) and all(is_running(draft, task) for task in tasks)
     if all_run and canary.phase is CanaryPhase.STARTING:
         put_canary(draft, rollout, phase=CanaryPhase.OBSERVING, until=after(draft.now, settings.time_ns))
     elif not all_run:
@@ -121,7 +121,9 @@ def _free_slots(slots: SlotSet) -> list[Slot]:
         and not any(task.is_canary for task in slot.live)
         and accepts_tasks(view, slots.service, wanted.spec, slot.key)
     ]
-    return sorted(free, key=lambda slot: not any(_runs(view, task) and not wanted.is_up_to_date(task) for task in slot.live))
+    return sorted(
+        free, key=lambda slot: not any(is_running(view, task) and not wanted.is_up_to_date(task) for task in slot.live)
+    )
 
 
 def record_verdict(draft: Draft, service: Service, rollout: Rollout, verdict: CanaryVerdict, result: str) -> Rollout:
@@ -176,7 +178,3 @@ def _slots(draft: Draft, service: Service, task: Task) -> SlotSet:
 
 def _regular_tasks(view: View, service: Service) -> list[Task]:
     return [task for task in view.tasks_of_service(service.id) if is_live(task) and not task.is_canary]
-
-
-def _runs(view: View, task: Task) -> bool:
-    return view.status_of(task.id).state is TaskState.RUNNING

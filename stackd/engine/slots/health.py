@@ -32,6 +32,7 @@ from stackd.engine.slots.slots import (
     is_live,
     is_lost,
     is_paused,
+    is_running,
     node_eviction_reason,
     node_matches,
     slots_of,
@@ -334,13 +335,9 @@ def _finished_condition(view: View, service: Service, wanted: DesiredSpec, task:
     return _not_restarted_condition(view, service, task)
 
 
-def _runs(view: View, task: Task) -> bool:
-    return view.status_of(task.id).state is TaskState.RUNNING
-
-
 def _has_recovered(view: View, slot: Slot, failed: Task) -> bool:
     """Return True if a task newer than the failed one is running in the slot."""
-    return any(_runs(view, task) for task in slot.tasks[slot.tasks.index(failed) + 1 :])
+    return any(is_running(view, task) for task in slot.tasks[slot.tasks.index(failed) + 1 :])
 
 
 def _last_failure(view: View, slot: Slot) -> Task | None:

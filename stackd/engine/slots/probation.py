@@ -9,9 +9,8 @@ from __future__ import annotations
 from stackd.base.time import MILLISECOND, Duration, Instant, after
 from stackd.engine.slots.health_checks import skips_monitor
 from stackd.engine.slots.rollout import update_config_of
-from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.slots import Slot, is_live, is_running
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
 EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
@@ -27,16 +26,12 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     A task must run for the `monitor` period. One that `skips_monitor` has already passed a probe, and
     only waits out EARLY_FAILURE_WINDOW.
     """
-    if not task.replaces or len(slot.live) < 2 or not is_live(task) or not _runs(view, task):
+    if not task.replaces or len(slot.live) < 2 or not is_live(task) or not is_running(view, task):
         return Instant(0)
-    if not any(other.id != task.id and (_runs(view, other) or other.id == task.replaces) for other in slot.live):
+    if not any(other.id != task.id and (is_running(view, other) or other.id == task.replaces) for other in slot.live):
         return Instant(0)
     period = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
     if skips_monitor(view, task):
         period = min(period, EARLY_FAILURE_WINDOW)
     end = after(view.status_of(task.id).running_at, period)
     return end if end > view.now else Instant(0)
-
-
-def _runs(view: View, task: Task) -> bool:
-    return view.status_of(task.id).state is TaskState.RUNNING

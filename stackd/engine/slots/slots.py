@@ -68,6 +68,10 @@ def is_live(task: Task) -> bool:
     return task.desired <= TaskState.COMPLETE
 
 
+def is_running(view: View, task: Task) -> bool:
+    return view.status_of(task.id).state is TaskState.RUNNING
+
+
 def is_unplaceable(view: View, task: Task) -> bool:
     """Return True if no node or address was found for the task. A task that was just created hasn't been tried yet."""
     status = view.status_of(task.id)
