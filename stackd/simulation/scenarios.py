@@ -194,6 +194,19 @@ async def update_fails_in_every_slot(driver: ScenarioDriver) -> None:
     await driver.deploy(with_image(first, "img:v2"))
 
 
+async def update_is_retried_beside_unproven_task(driver: ScenarioDriver) -> None:
+    """Fail an update while the old task is still in its monitor period. The replica's turn comes while its retry waits for the
+    restart delay.
+    """
+    first = a_service(failure_action=FailureAction.CONTINUE, monitor_seconds=60.0, restart_seconds=10.0)
+    await driver.start_deploy(first)
+    await driver.until(lambda: driver.running, "the first task is running")
+    await driver.start_deploy(with_image(first, "img:missing:pulls-in-2s"))
+    await driver.until(lambda: any(task.gate for task in driver.tasks), "the retry waits for its restart delay")
+    await asyncio.sleep(5.0)
+    await driver.deploy(with_image(first, "img:v2"))
+
+
 async def update_pauses_with_prepared_tasks(driver: ScenarioDriver) -> None:
     """Make a rolling update fail and pause while replacement tasks for later slots have been created in advance but not
     started. They must be removed where the old task still exists.
@@ -486,6 +499,7 @@ SCENARIOS: dict[str, Scenario] = {
         update_waits_for_missing_volume,
         update_stalls_during_drain,
         update_fails_in_every_slot,
+        update_is_retried_beside_unproven_task,
         update_pauses_with_prepared_tasks,
         update_is_superseded_while_starting,
         update_is_reverted_before_first_task_runs,
