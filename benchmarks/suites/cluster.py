@@ -222,6 +222,7 @@ class Scenarios:
         began = time.monotonic()
         self._orchestrator.restart_manager(leader)
         self._record("leader_restarted_all_ready", wait(lambda: self._orchestrator.ready(via) == HOSTS, began))
+        wait(lambda: self._orchestrator.write(leader))  # its node can be ready before the other managers have redialled it
         watch(self._engines, self._is_rolled_out)
         self._spread()
 
