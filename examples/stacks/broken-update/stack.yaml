@@ -31,8 +31,8 @@ services:
         delay: 1s
       update_config:
         parallelism: 1
-        delay: 2s
-        monitor: 5s
+        delay: 10s  # at least as long as monitor, so that a failure stops the update before the next task
+        monitor: 10s
         failure_action: rollback
       rollback_config:
         parallelism: 0
