@@ -104,8 +104,11 @@ for _kind in ("good", "crash", "sick", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
 # Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))
-# A wrong build passes its health check, but answers requests with errors.
-operation("wrong", lambda run: run.shape.has_smoke_test or run.shape.has_canary)(partial(release, kind="wrong"))
+# A wrong build passes its health check, but answers requests with errors. Only a smoke test or a canary can notice that,
+# and a stopped service has no old tasks to compare a canary with.
+operation("wrong", lambda run: run.shape.has_smoke_test or (run.shape.has_canary and not run.is_stopped))(
+    partial(release, kind="wrong")
+)
 # It passes an early and a regular health check, and crashes within the monitor period.
 operation("late-crash", lambda run: run.shape.on_docker)(partial(release, kind="late-crash"))
 operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))

@@ -19,6 +19,15 @@ def test_a_commit_for_a_stopped_stack_ends_the_wait_and_is_promoted_only_after_t
         assert advance(hints_of(run, "approval"))
 
 
+def test_a_release_of_a_stopped_service_starts_without_a_canary():
+    with simulation(SHAPES["canary"], seed=1) as (run, advance):
+        advance(enter(run, f"stop {STACK}"))
+        advance(release(run, "good"))
+        before = len(run.world.processes())
+        assert advance(enter(run, f"start {STACK}")).exit_code == 0
+        assert [one.build.number for one in run.world.processes()[before:]] == [1, 1]
+
+
 def test_commands_for_whole_sources_name_the_source_of_a_stack():
     with simulation(SHAPES["stop-first"], seed=1) as (run, advance):
         assert f"`stackd sync {SOURCE}`" in advance(enter(run, f"sync {STACK}")).output
