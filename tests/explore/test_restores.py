@@ -69,6 +69,24 @@ def test_an_undone_migration_runs_again_when_its_release_returns(user):
     assert user.migrations() == [1, 2]
 
 
+def test_a_rollback_to_an_undone_release_saves_the_data_and_migrates_it_again(user):
+    (undone,) = (commit for commit, release in user.run.commits.items() if release.build.number == 1)
+    user.play("undo break-data")  # a rollback to the newest commit would be an ordinary deployment
+    snapshots = len(user.world.target.stored)
+    user.stackd(f"rollback {undone} --yes")
+    assert (user.migrations(), len(user.world.target.stored)) == ([2, 1], snapshots + 1)
+    user.stackd("rollback --yes")
+    user.stackd(f"rollback {undone} --yes")
+    assert sum(one.role == "migrate" and one.build.number == 1 for one in user.world.processes()) == 2
+
+
+def test_a_rollback_to_an_undone_release_runs_no_migration_after_a_newer_release(user):
+    (undone,) = (commit for commit, release in user.run.commits.items() if release.build.number == 1)
+    user.play("undo good")
+    user.stackd(f"rollback {undone} --yes")
+    assert user.migrations() == [2]
+
+
 def test_a_failed_backup_keeps_the_old_release_and_a_skipped_one_cannot_be_rolled_back_to(user):
     user.world.branches["next"] = user.files(Build(7))
     assert "waits for a snapshot of app_data" in user.stackd("plan --source production --ref next")

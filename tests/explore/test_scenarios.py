@@ -35,6 +35,7 @@ SCENARIOS = {
     "data stop-daemon good return-node": "a release waits for a database that runs without its daemon",
     "declared rebuild-failing-over back-up rebuild-from-git": "a rebuild survives new leaders, and can be repeated",
     "declared cut-target rebuild-from-git": "an unreachable target never counts as an empty one",
+    "migrated undo +break-data": "a revert doesn't return to a release whose data was rolled back",
     "data lose-disk restore back-up reset-disk": "a database starts on no empty or reset disk",
 }
 

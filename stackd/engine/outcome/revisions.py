@@ -35,7 +35,8 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
     stack definitions are still stored.
 
     For manual deployments, only those that can restore `stack` count. Repeated reverts go further back in the history. A revert
-    counts too, so a later failure returns to it and not to the commit that it reverted.
+    counts too, so a later failure returns to it and not to the commit that it reverted. A revision whose data was rolled back
+    doesn't.
     """
     own = [row for row in view.revisions.values() if row.source == source and (not stack or can_restore(view, row, stack))]
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
@@ -43,7 +44,7 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
     first = min((row.created_at for row in same), default=0)
     good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
     good.sort(key=lambda row: (row.created_at, row.id), reverse=True)
-    return next((row for row in good if inherited_failure(view, row) is None), None)
+    return next((row for row in good if not row.is_undone and inherited_failure(view, row) is None), None)
 
 
 def can_restore(view: View, revision: Revision, stack: str) -> bool:
@@ -62,6 +63,16 @@ def has_converged(view: View, source: str, label: str) -> bool:
     """Return True if the commit `label` of a GitOps source was ever deployed successfully, with all its services converged."""
     same = (row for row in view.revisions_in(RevisionState.CONVERGED) if (row.source, row.label) == (source, label))
     return any(inherited_failure(view, row) is None for row in same)
+
+
+def lacks_migrations(view: View, source: str, label: str) -> bool:
+    """Return True if a rollback with data has undone a commit, and neither it nor a new release has converged since."""
+    own = [row for row in view.revisions.values() if row.source == source]
+    undone_at = max((row.created_at for row in own if row.label == label and row.is_undone), default=None)
+    converged = (row for row in own if row.state is RevisionState.CONVERGED and not row.is_undone)
+    return undone_at is not None and not any(
+        row.created_at > undone_at and (row.label == label or not row.back_from) for row in converged
+    )
 
 
 def failed_service_name(revision: Revision) -> str:

@@ -494,6 +494,8 @@ class Revision(Record, tag="revision"):
     problem: Annotated[str, since(7)] = ""
     phases: Annotated[tuple[tuple[str, Duration], ...], since(7)] = ()
     """The parts of its duration (`outcome.phases`)."""
+    is_undone: Annotated[bool, since(7)] = False
+    """A rollback with data has returned to an earlier revision, which has discarded what this one's migrations did."""
 
     @property
     def key(self) -> str:

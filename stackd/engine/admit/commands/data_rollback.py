@@ -49,6 +49,7 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
 def deploy_without_tasks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
     """Deploy the revision of a rollback with data, and stop the data's users in the same decision."""
     rollback = _rollback_to_deploy(draft, given.data_rollback)
+    _mark_undone(draft, rollback)
     applied = deploy_revision(draft, dirty, given)
     _stop_data_users(draft, dirty, rollback)
     return applied
@@ -66,6 +67,15 @@ def _rollback_to_deploy(view: View, rollback_id: str) -> DataRollback:
     if (job := running_migration(view, {one.saved.name for one in rollback.volumes})) is not None:
         raise Refusal(MIGRATION_RUNS, f"{job.name} is still running")
     return rollback
+
+
+def _mark_undone(draft: Draft, rollback: DataRollback) -> None:
+    """Record which revisions lose their migrations, so that no later rollback relies on those."""
+    target = draft.revisions.get(rollback.target)
+    assert target is not None
+    for row in list(draft.revisions.values()):
+        if row.created_at > target.created_at and row.label != target.label and set(row.stacks) & set(rollback.stacks):
+            draft.put(replace(row, is_undone=True))
 
 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:

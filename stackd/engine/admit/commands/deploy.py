@@ -39,7 +39,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revision_results import has_rolled_back_service
-from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
+from stackd.engine.outcome.revisions import has_converged, keep_manifests, lacks_migrations, latest_revision
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
@@ -247,7 +247,11 @@ class _Deployment:
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
         self._ignored_keys = {one.stack: one.ignored for one in given.ignored_keys}
-        self._has_run_before = bool(given.back_from) and has_converged(draft, given.source, given.label)
+        self._skips_jobs = bool(given.back_from) and (
+            bool(given.data_rollback) or not lacks_migrations(draft, given.source, given.label)
+        )
+        """True for a rollback, unless the data no longer has the migrations of its target."""
+        self._has_run_before = self._skips_jobs and has_converged(draft, given.source, given.label)
         """True for a rollback to a revision that had converged. Its services need not wait for their dependencies."""
 
     def put_objects(self, manifest: StackManifest) -> None:
@@ -269,9 +273,7 @@ class _Deployment:
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
         self._protect_jobs(manifest.name)
-        self._checkpoint = CheckpointRequest(
-            draft, manifest, is_rollback=bool(self._given.back_from or self._given.data_rollback)
-        )
+        self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or bool(self._given.data_rollback))
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         is_deferred = manifest.name in self._given.left
@@ -325,7 +327,7 @@ class _Deployment:
     def _rerun_jobs(self, manifest: StackManifest) -> None:
         """Start a new iteration of the unchanged jobs that are configured to run on every deployment."""
         changed = {service.id for service in self.written if service.stack == manifest.name}
-        for one in manifest.services if changed and not self._given.back_from else ():
+        for one in manifest.services if changed and not self._skips_jobs else ():
             service = self._draft.service_named(f"{manifest.name}_{one.name}")
             if service is None or not (service.iteration and one.settings.each_deploy) or service.id in changed:
                 continue
@@ -446,7 +448,7 @@ class _Deployment:
         draft = self._draft
         if job is None or not job.iteration or (job.is_triggered and one.settings.run):
             return None
-        if not self._given.back_from:
+        if not self._skips_jobs:
             return _JobRollback.RESTORE if was_left_by_rollback(draft, job, stack, one) else None
         if (self._keep_force(job, one.spec), one.settings) == (job.spec, job.settings) and not (
             one.settings.each_deploy and not is_complete(draft, job)  # that run is for the release which is undone
