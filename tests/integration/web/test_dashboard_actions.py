@@ -222,6 +222,8 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
     team.act(f"deployment/main/{earlier}", "Roll back to this…", "app:5 -> app:4", runs("app:4"))
     team.act("", "Resume source…", "app:5", runs("app:5"))
     team.act("nodes", "Drain…", "0 started, 1 stopped", lambda web: web.running == 0)
+    # Until the page shows that drain, the first "Activate…" is the follower's.
+    team.node.eventually(lambda: "Drain…" not in team.browser.text(), "the page shows both nodes as drained")
     team.act("nodes", "Activate…", "1 started, 0 stopped", lambda web: web.running == 1)
     team.push({"shop.yaml": None, "blog.yaml": None, "README.md": "empty"})
     team.act("", "Remove stacks…", "remove stack shop", lambda web: web is None)
