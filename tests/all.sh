@@ -17,7 +17,7 @@ for part in $parts; do
 done
 unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore)
-longest=(tests/manual tests/integration/{node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
+longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
 reports=$(mktemp -d)
 declare -A groups=() # process IDs by name
 failed=0
