@@ -100,6 +100,9 @@ def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     for task in filter(None, map(draft.tasks.get, draft.changed_tasks())):
         if task.service_id not in dirty.services and (slots := left.setdefault(task.service_id, set())) is not None:
             slots.add(slot_key(task))
+    for key in left:  # first, because a service of any stack may wait for one that is being removed
+        if (service := draft.services.get(key)) is None or service.removing:
+            draft.delete(ServiceOutcome, key)
     earlier: dict[ServiceId, ServiceOutcome | None] = {}
     scopes = left.copy()
     while left:
@@ -125,7 +128,6 @@ def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
 def _record(draft: Draft, key: ServiceId, earlier: ServiceOutcome | None, marked: Scope) -> None:
     service = draft.services.get(key)
     if service is None or service.removing:
-        draft.delete(ServiceOutcome, key)
         return
     outcome = judge_service(draft, service, earlier, None if key in draft.changed(Service) else marked)
     if draft.full and key not in draft.changed(ServiceOutcome) and outcome != draft.outcomes.get(key):
