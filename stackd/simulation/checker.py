@@ -23,7 +23,7 @@ from stackd.engine.state.outcomes import ServiceOutcome
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
-from stackd.engine.step import step
+from stackd.engine.step import Decision, step
 from stackd.simulation.health import HealthChecker
 from stackd.simulation.invariants import TemporalInvariants
 from stackd.simulation.rollback_targets import RollbackTargets
@@ -158,7 +158,12 @@ class Checker:
         self.observers.append(HealthChecker(self._report).observe)
         self._past = _PreviousView(start)
         self._saw_missed_work = False
+        self._has_deferred_work = False
         self._index = start.index
+
+    def record_decision(self, decision: Decision) -> None:
+        """Remember whether the step that makes the next Raft log entry has passed work on to a later step."""
+        self._has_deferred_work = decision.rest is not None
 
     def check_entry(self, present: Tables, changes: Changes) -> None:
         """Check the invariants for a Raft log entry that was just applied to the cluster state `present`."""
@@ -186,9 +191,12 @@ class Checker:
     def _check_missed_work(self, present: Tables, index: int) -> list[str]:
         """Return descriptions of changes that the orchestrator should have made but hasn't, for two Raft log entries in a row.
 
-        One entry is not enough, because the orchestrator may defer work to its next pass.
+        One entry is not enough, because the orchestrator may defer work to its next pass. If that pass defers work too, the
+        first entry that doesn't is checked instead.
         """
         if index % FULL_RECONCILE_ENTRIES and not self._saw_missed_work:
+            return []
+        if self._saw_missed_work and self._has_deferred_work:
             return []
         found = find_missed_work(present)
         is_certain, self._saw_missed_work = self._saw_missed_work, bool(found) and not self._saw_missed_work

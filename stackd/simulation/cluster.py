@@ -152,7 +152,7 @@ class SimulatedCluster:
     async def start_manager(self, manager: SimulatedManager | None = None) -> None:
         """Start a manager (by default the first) from the state on its disk."""
         manager = manager or self.managers[0]
-        manager.process = self._spawn(manager.run(self.checker.check_entry, self._count_decision), manager.name)
+        manager.process = self._spawn(manager.run(self.checker.check_entry, self._record_decision), manager.name)
         while not manager.is_running:
             await asyncio.sleep(0)
 
@@ -167,8 +167,9 @@ class SimulatedCluster:
         """Force a leader election. A single manager is re-elected immediately, in a new Raft term."""
         self.log.depose()
 
-    def _count_decision(self, decision: Decision) -> None:
+    def _record_decision(self, decision: Decision) -> None:
         self.decided.update(decision.reasons.values())
+        self.checker.record_decision(decision)
 
     # Starting and killing agents
 
