@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,10 +24,11 @@ def port() -> int:
 
 
 @pytest.fixture
-def temporary(tmp_path: Path) -> Iterator[dict[str, str]]:
+def temporary() -> Iterator[dict[str, str]]:
     """Yield an environment with a private TMPDIR, and assert afterwards that the directory is empty."""
-    yield os.environ | {"TMPDIR": str(tmp_path)}
-    assert list(tmp_path.iterdir()) == []
+    with tempfile.TemporaryDirectory() as directory:  # tmp_path can be too long for the path of a Unix socket
+        yield os.environ | {"TMPDIR": directory}
+        assert list(Path(directory).iterdir()) == []
 
 
 def demo(*arguments: str) -> list[str]:
