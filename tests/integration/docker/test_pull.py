@@ -7,6 +7,7 @@ import gzip
 import hashlib
 import json
 import threading
+import uuid
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any
@@ -38,7 +39,12 @@ class Registry:
         root = busybox_archive()
         layer = gzip.compress(root, 1)
         config = json.dumps(
-            {"architecture": "amd64", "os": "linux", "config": {}, "rootfs": {"type": "layers", "diff_ids": [digest(root)]}}
+            {
+                "architecture": "amd64",
+                "os": "linux",
+                "config": {"Labels": {"build": uuid.uuid4().hex}},  # containerd doesn't fetch a manifest that it already has
+                "rootfs": {"type": "layers", "diff_ids": [digest(root)]},
+            }
         ).encode()
         manifest = json.dumps(
             {
