@@ -153,6 +153,8 @@ class UpdatePass:
             else self._create_new_task(update_slot)
         )
         update_slot.moving = True
+        if is_unplaceable(self._draft, new):  # it may be stranded at once, and no report or scheduling would follow
+            self._draft.more[self._service.id] = None
         if update_slot.up and _order_of(self._config, new) is UpdateOrder.START_FIRST:
             slots.release(new, "started by the update")
             return

@@ -323,6 +323,22 @@ def test_update_that_fits_on_no_node_pauses_at_the_progress_deadline() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize("leave", [ToyCluster.crash, ToyCluster.drain])
+def test_update_ends_without_another_event_if_its_last_replica_loses_its_node_and_finds_no_other(order, leave) -> None:
+    cluster = ToyCluster(nodes=2)
+    wanted = settings(2, update=config(order=order, delay_ns=Duration(20 * SECOND)))
+    cluster.run(a_spec("v1", reservations=NEARLY_ALL), wanted)
+    cluster.settle()
+    cluster.run(a_spec("v2", reservations=NEARLY_ALL), wanted)
+    cluster.until(lambda: cluster.images() == ["v2", "v1"])
+    leave(cluster, int(cluster.running()[1].node_id.removeprefix("node")))
+    assert rollout(cluster).state is RolloutState.COMPLETED
+    cluster.join(3)
+    cluster.settle()
+    assert [(task.spec, cluster.state(task)) for task in cluster.live()] == [(cluster.service().spec, TaskState.RUNNING)] * 2
+
+
 # Tasks that count as part of a rollout.
 
 
