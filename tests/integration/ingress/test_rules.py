@@ -228,8 +228,10 @@ def test_route_timeout_returns_504_if_the_task_does_not_respond(proxy: ProxyUnde
     assert [proxy.get(url).status for url in ("slow.test/sleep/30", "plain.test/sleep/0.3")] == [504, 200]
 
 
-def test_forward_auth_relays_a_denial_and_drops_identity_headers_forged_by_the_client(proxy: ProxyUnderTest) -> None:
-    refused = proxy.get("sso.test/a?b=1", "-d", "x", X_Forwarded_Uri="/public", Remote_User="root", source=CDN)
+# No body over HTTP/2: if it arrives after the denial, HAProxy cancels the stream, and curl discards the denial.
+@pytest.mark.parametrize("post", [("--http1.1", "-d", "x"), ("--http2", "-X", "POST")], ids=["http1.1", "http2"])
+def test_forward_auth_relays_a_denial_and_drops_identity_headers_forged_by_the_client(proxy: ProxyUnderTest, post) -> None:
+    refused = proxy.get("sso.test/a?b=1", *post, X_Forwarded_Uri="/public", Remote_User="root", source=CDN)
     assert (refused.status, refused.body, refused.headers["set-cookie"]) == (302, "Found", ["a=1", "b=2"])
     assert refused.headers["location"] == ["https://auth.test/?rd=https://sso.test/a?b=1&rm=POST"]
     passed = proxy.get("sso.test/", "-d", "x", "-H", "Remote_User: root", Cookie=SESSION, Remote_User="root", Remote_Groups="a")
