@@ -47,9 +47,9 @@ class VolumeDataChecker:
         volume, by host, replica and volume. The data check ignores them.
         """
         self._tracks_volumes = False
-        self._untracked: frozenset[str] = frozenset()
-        """Tasks whose node was already lost when the cluster began to record which node has each volume. Nothing ties their
-        replicas to that node, so the data check ignores them.
+        self._untracked: set[str] = set()
+        """Tasks whose node was already lost or removed when the cluster began to record which node has each volume. Nothing
+        ties their replicas to that node, so the data check ignores them.
         """
         for host in hosts:
             host.watchers.append(self._check_start)
@@ -58,10 +58,12 @@ class VolumeDataChecker:
         """Note from a Raft log entry which replicas may now start without their volume data, and whether the cluster has been
         upgraded far enough to record which node has each volume.
         """
-        for row in changes.puts:
-            if isinstance(row, Cluster) and not self._tracks_volumes and row.feature_level >= Volume.needs_level:
-                self._tracks_volumes = True
-                self._untracked = frozenset(task.id for task in past.tasks.values() if _is_on_lost_node(present, task))
+        if not self._tracks_volumes:
+            self._tracks_volumes = any(
+                isinstance(row, Cluster) and row.feature_level >= Volume.needs_level for row in changes.puts
+            )
+            lost = (task.id for task in past.tasks.values() if _is_on_lost_node(present, task))
+            self._untracked.update(task_id for task_id in lost if self._tracks_volumes or task_id not in present.tasks)
         if not any(isinstance(row, Event) and row.kind.startswith("volume.") for row in changes.puts):
             return
         held = {row.key: set(row.holders) for row in changes.puts if isinstance(row, Volume)}
