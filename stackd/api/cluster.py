@@ -155,6 +155,18 @@ class MoveManagerRequest(Message, frozen=True, kw_only=True):
     address: str
 
 
+class MembershipRequest(Message, frozen=True, kw_only=True):
+    """A manager's question whether it was removed from the Raft group. `epoch` is that of the membership in its own log."""
+
+    epoch: int
+
+
+class MembershipResponse(Message, frozen=True, kw_only=True):
+    """If `is_removed` is True, the removal is committed, so the manager may delete its Raft log."""
+
+    is_removed: bool
+
+
 class NameSourceRequest(Message, frozen=True, kw_only=True):
     """Request to register the git repository or directory given on a manager's command line, so that the cluster deploys stacks
     from it. `kind` is directory | git. `allowed` lists the host paths and privileges that its stack files may use, or is None
@@ -248,6 +260,7 @@ BACKUP = Streaming("Cluster.Backup", Empty, BackupPiece)
 RENEW = Unary("Cluster.Renew", RenewRequest, RenewResponse, nodes=Role.WORKER)
 BECOME_MANAGER = Unary("Cluster.BecomeManager", BecomeManagerRequest, BecomeManagerResponse, nodes=Role.MANAGER)
 MOVE_MANAGER = Unary("Cluster.MoveManager", MoveManagerRequest, Empty, nodes=Role.MANAGER)
+CHECK_MEMBERSHIP = Unary("Cluster.CheckMembership", MembershipRequest, MembershipResponse, nodes=Role.MANAGER)
 NAME_SOURCE = Unary("Cluster.NameSource", NameSourceRequest, Empty, nodes=Role.MANAGER)
 FIND_NETWORK = Unary("Cluster.FindNetwork", FindNetworkRequest, FoundNetwork, nodes=Role.WORKER)
 ATTACH_CONTAINER = Unary("Cluster.AttachContainer", AttachContainerRequest, AttachmentView, nodes=Role.WORKER)

@@ -134,6 +134,11 @@ class Cluster(Consensus, Protocol):
         ...
 
     @property
+    def epoch(self) -> int:
+        """Return the number of restores and forced recoveries in the local log's history. Does not block."""
+        ...
+
+    @property
     def log_end(self) -> int:
         """Return the index of the last entry in the local log, committed or not. Does not block."""
         ...

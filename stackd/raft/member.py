@@ -190,6 +190,10 @@ class ClusterMember:
         return self._node.membership.addresses
 
     @property
+    def epoch(self) -> int:
+        return self._node.membership.epoch
+
+    @property
     def log_position(self) -> LogPosition:
         """Return the current term and log indexes of this member. Does not block."""
         node = self._node

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
-from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
 from stackd.api.control.service import METHODS
 from stackd.api.dashboard_relay import RELAY_DASHBOARD
@@ -42,6 +42,7 @@ from stackd.daemon.roles.dashboard_backend import DashboardBackend
 from stackd.daemon.roles.dashboard_sessions import DashboardManager
 from stackd.daemon.roles.dashboard_url import dashboard_url
 from stackd.daemon.roles.manager_client import ManagerClient
+from stackd.daemon.roles.removal_watch import wait_removed
 from stackd.daemon.roles.source_previews import MirrorPreviews
 from stackd.daemon.roles.sources import SourceController
 from stackd.daemon.roles.tag_lookup import RegistryTagLookup
@@ -207,10 +208,21 @@ class ManagerRole:
             await writer.applied.wait_past(writer.applied.index)
 
     async def wait_ended(self) -> None:
+        waits = [asyncio.ensure_future(self._wait_removal_applied())]
+        if self._network is not None:
+            waits.append(asyncio.ensure_future(wait_removed(self.member, partial(self._network.reach.call, CHECK_MEMBERSHIP))))
+        try:
+            await next(asyncio.as_completed(waits))
+        finally:
+            for wait in waits:
+                wait.cancel()
+        log.warning("this node is no longer a manager: it was removed from the managers")
+
+    async def _wait_removal_applied(self) -> None:
+        """Wait until the Raft member has stopped because of its removal. Raises the error if it stops for another reason."""
         error = await self.member.wait_failed()
         if error.code != _REMOVED:
             raise error
-        log.warning("this node is no longer a manager: %s", error.message)
 
     @asynccontextmanager
     async def listening(self) -> AsyncIterator[None]:

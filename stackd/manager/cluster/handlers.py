@@ -256,6 +256,19 @@ class ClusterHandlers:
         log.info("manager address changed: node=%s address=%s", node_id, address)
         return Empty()
 
+    @handles(cluster.CHECK_MEMBERSHIP)
+    async def check_membership(self, request: cluster.MembershipRequest, caller: Caller) -> cluster.MembershipResponse:
+        """Tell the calling manager whether it was removed from the Raft group, in which case it deletes its log.
+
+        Raft's own membership may be uncommitted, and the stored status may be outdated, so both must agree. A manager from
+        before a recovery is never told to delete its log, which may hold entries that exist nowhere else.
+        """
+        node_id = _calling_node(caller)
+        await self._writer.applied.wait_for(await self._consensus.read_barrier())
+        status = self._view.node_statuses.get(node_id)
+        is_member = node_id in self._consensus.known_addresses or (status is not None and status.manager is not None)
+        return cluster.MembershipResponse(is_removed=not is_member and request.epoch == self._consensus.epoch)
+
     @handles(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:
         """Register or update the git repository or local directory that `stackd up` on the calling node was told to deploy

@@ -68,6 +68,21 @@ def test_manager_demoted_while_offline_restarts_as_a_worker() -> None:
         assert not (away.data / "raft").exists()
 
 
+def test_manager_demoted_and_promoted_again_while_offline_rejoins_the_managers() -> None:
+    with cluster_of(3) as cluster:
+        cluster.form(3)
+        leader = cluster.leader()
+        away = next(node for node in cluster.nodes if node is not leader)
+        away.kill()
+        assert leader.cli("node", "demote", "--detach", away.name).code == 0
+        cluster.eventually(lambda: not leader.nodes()[away.name].manager_status, "it is removed from Raft")
+        assert leader.cli("node", "promote", "--detach", away.name).code == 0
+        away.start()
+        cluster.until_ready(3)
+        leader.kill()
+        deploy(cluster.leader([node for node in cluster.nodes if node is not leader]))  # needs the vote of the rejoined manager
+
+
 def test_remaining_manager_keeps_working_after_the_other_leaves(cluster: Cluster) -> None:
     first, second = cluster.nodes
     cluster.form(2)

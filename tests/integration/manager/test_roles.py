@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.cluster import LeaveRequest, MoveManagerRequest, UpdateNodeRequest
+from stackd.api.cluster import LeaveRequest, MembershipRequest, MoveManagerRequest, UpdateNodeRequest
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
 from stackd.manager.auth.issuer import effective_role
+from stackd.raft.consensus import NotLeader
 from tests.support.fakes.manager_cluster import ANN, Host, ManagerCluster, as_node, play
 
 
@@ -106,6 +107,39 @@ def test_demotion_that_would_lose_quorum_is_refused_and_the_manager_keeps_its_ro
         assert effective_role(leader.manager.writer.view, follower.node_id) is Role.MANAGER
         await demote(hosts, other)  # the unreachable manager can be demoted
         await hosts.until(lambda: effective_role(leader.manager.writer.view, other.node_id) is Role.WORKER)
+
+    play(story)
+
+
+def test_only_a_removed_manager_of_the_same_epoch_is_told_to_delete_its_log() -> None:
+    async def story(hosts: ManagerCluster) -> None:
+        await three(hosts)
+        leader = await hosts.leader()
+        away = next(host for host in hosts.hosts if host is not leader)
+
+        async def is_removed(epoch: int) -> bool:
+            request = MembershipRequest(epoch=epoch)
+            return (await leader.manager.cluster.check_membership(request, as_node(away.node_id))).is_removed
+
+        hosts.network.isolate(away.node_id)
+        await hosts.until(lambda: away.node_id not in hosts.voters_of(leader))
+        assert not await is_removed(0)  # unreachable, but still a member
+        await demote(hosts, away)
+        await hosts.until(lambda: effective_role(leader.manager.writer.view, away.node_id) is Role.WORKER)
+        assert await is_removed(0)
+        assert not await is_removed(1)
+
+    play(story)
+
+
+def test_deposed_leader_does_not_tell_a_manager_to_delete_its_log() -> None:
+    async def story(hosts: ManagerCluster) -> None:
+        await three(hosts)
+        worker = await hosts.join(Role.WORKER)  # the next leader could make it a manager
+        leader = await hosts.leader()
+        hosts.network.isolate(leader.node_id)
+        with pytest.raises(NotLeader):
+            await leader.manager.cluster.check_membership(MembershipRequest(epoch=0), as_node(worker.node_id))
 
     play(story)
 

@@ -134,7 +134,7 @@ A_WORKER = """
     Content: Fetch
 """
 A_MANAGER = f"""{A_WORKER}
-    Cluster: BecomeManager MoveManager NameSource
+    Cluster: BecomeManager CheckMembership MoveManager NameSource
     Control: UseSignIn
     Content: Hold
 """
@@ -197,6 +197,7 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("manager", "Hold"),
         ("manager", "UseSignIn"),
         ("manager", "BecomeManager"),
+        ("manager", "CheckMembership"),
         ("manager", "MoveManager"),
         ("manager", "NameSource"),
     }
