@@ -236,7 +236,7 @@ def _networks(facts: HostFacts) -> Iterator[Finding]:
 
 def check_cluster_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
     """Turn each node's report on the cluster networks into `stackd doctor` findings: a warning per fault, or one OK line. The
-    result is empty if there are no networks or the nodes couldn't be queried.
+    result is empty if there are no networks.
     """
     faults = [f"{one.network} on {one.node}: {fault}" for one in nodes for fault in one.faults]
     if nodes and not faults:

@@ -111,6 +111,10 @@ def test_manager_without_a_quorum_reports_that_there_is_no_leader(cluster: Clust
     cluster.eventually(lambda: trouble() == "manager.no_leader", "people are told")
     what = f"a leader: it can reach 1 of 2 managers, including itself, but not {leader.address}"
     cluster.eventually(lambda: other.waiting_for == what, "it says what it lacks")
+    findings = other.cli("doctor", "--data-dir", other.data, "-o", "json").json()["items"]
+    assert [(one["level"], one["message"]) for one in findings if one["name"] == "all nodes"] == [
+        ("warning", "cannot check the networks of all nodes: the cluster currently has no leader")
+    ]
     leader.start()
     cluster.until_ready(2)
 

@@ -13,7 +13,7 @@ from stackd.api.control.service import NETWORK_NODES, NODES, SERVICES, STATUS, V
 from stackd.api.node import LOCAL_NODE, LOCAL_TASKS, LocalTasksRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir, socket_path
-from stackd.api.views import NetworkNodeView, NodeView, ProblemView, ServiceView
+from stackd.api.views import NodeView, ProblemView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -45,7 +45,7 @@ def doctor(
     Works with or without a running daemon. With -f, also checks the ports that the given stacks publish. Exits with 1 if a
     problem prevents tasks from running; warnings don't affect the exit code.
     """
-    from stackd.daemon.doctor.checks import check_cluster_networks, run_checks
+    from stackd.daemon.doctor.checks import run_checks
     from stackd.daemon.doctor.finding import Level
     from stackd.daemon.doctor.leader_checks import check_leader
     from stackd.daemon.doctor.network_checks import check_probes, check_problems
@@ -57,7 +57,7 @@ def doctor(
     wanted = _ports_of_files(invocation, selection, services) if selection.paths else []
     wanted += _ports_of_idle_services(services)
     findings = run_checks(probe_host(directory, docker_address=docker_host, wanted=wanted, daemon_version=version))
-    findings += check_cluster_networks(_query_networks(invocation) if version else ())
+    findings += _check_all_nodes(invocation) if version else ()
     nodes, problems = _query_problems(invocation) if version else ((), ())
     findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
     with suppress(StackdError), invocation.daemon() as daemon:
@@ -81,13 +81,19 @@ def _query_daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[Se
         return version, ()
 
 
-def _query_networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
-    """Return the network status of all nodes, or () if the local node isn't a manager or the request fails."""
+def _check_all_nodes(invocation: Invocation) -> tuple[Finding, ...]:
+    """Return the findings about the networks of all nodes. There are none unless the local node is a working manager."""
+    from stackd.daemon.doctor.checks import check_cluster_networks
+    from stackd.daemon.doctor.finding import Finding, Level
+
     try:
         with invocation.daemon() as daemon:
-            return daemon.call(NETWORK_NODES, NameRequest(name="")).items
-    except StackdError:
-        return ()
+            return check_cluster_networks(daemon.call(NETWORK_NODES, NameRequest(name="")).items)
+    except StackdError as error:
+        if error.code.startswith("daemon."):  # a worker, a locked manager or a node without a cluster
+            return ()
+        message = f"cannot check the networks of all nodes: {error.message}"
+        return (Finding(name="all nodes", level=Level.WARNING, message=message, remedy=error.hint or ""),)
 
 
 def _query_problems(invocation: Invocation) -> tuple[Sequence[NodeView], Sequence[ProblemView]]:
