@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -20,13 +19,10 @@ CASES = Path(__file__).with_name("cases_unprivileged.py")
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    made = Path(tempfile.mkdtemp(prefix="stackd-test-"))
-    try:
+    with tempfile.TemporaryDirectory(prefix="stackd-test-") as made:  # also removes overlayfs's unreadable work directories
         if os.geteuid() == 0:
             os.chown(made, NOBODY, NOBODY)
-        yield made
-    finally:
-        shutil.rmtree(made)
+        yield Path(made)
 
 
 def test_process_executor_works_for_an_unprivileged_user(directory: Path) -> None:

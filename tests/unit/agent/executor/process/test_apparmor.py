@@ -11,7 +11,7 @@ from stackd.agent.executor.process.plan import apparmor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import ContainerSpec
 
-REAL_PARSER = shutil.which("apparmor_parser")
+REAL_PARSER = shutil.which("apparmor_parser") or shutil.which("apparmor_parser", path="/usr/sbin:/sbin")
 
 
 @pytest.fixture
