@@ -23,7 +23,6 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply, ReportTasks, Wake
 from stackd.engine.admit.restore_inputs import ReportCheckpoint
-from stackd.engine.slots.early_checks import expected_check_interval, first_check_delay
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
@@ -49,6 +48,7 @@ from stackd.engine.state.task_waits import (
 )
 from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
+from stackd.engine.update.early_checks import expected_check_interval, first_check_delay
 from stackd.spec.stack import DependencyCondition, RestartCondition
 
 EVENTS_MAX = 50_000

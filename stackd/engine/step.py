@@ -31,6 +31,8 @@ from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
+from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
+from stackd.engine.orchestrate.lifecycle import advance_slot
 from stackd.engine.outcome.deadlines import extend_deadlines
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import trim_revisions
@@ -38,20 +40,14 @@ from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
-from stackd.engine.slots import deployed_jobs, global_service, jobs, reaper, replicated, stopped, triggered_jobs
-from stackd.engine.slots.canary import check_canary, fill_canary
+from stackd.engine.slots import reaper
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
-from stackd.engine.slots.early_checks import grant_early_checks
-from stackd.engine.slots.lifecycle import advance_slot
 from stackd.engine.slots.orphans import orphan_lost
-from stackd.engine.slots.rollout import count_failures
-from stackd.engine.slots.rollout_messages import update_rollout_message
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
-from stackd.engine.slots.updater import follow_placements, suspend_update, update
 from stackd.engine.slots.volumes import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
@@ -60,6 +56,11 @@ from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.update.canary import check_canary, fill_canary
+from stackd.engine.update.early_checks import grant_early_checks
+from stackd.engine.update.rollout import count_failures
+from stackd.engine.update.rollout_messages import update_rollout_message
+from stackd.engine.update.updater import follow_placements, suspend_update, update
 from stackd.spec.stack import ServiceMode
 
 

@@ -16,7 +16,6 @@ from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.check import check_state, check_transition
 from stackd.engine.check.outcomes import check_outcomes
-from stackd.engine.slots.update_slots import END_OF_SLOTS
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
 from stackd.engine.state.outcomes import ServiceOutcome
@@ -24,6 +23,7 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import Decision, step
+from stackd.engine.update.update_slots import END_OF_SLOTS
 from stackd.simulation.health import HealthChecker
 from stackd.simulation.invariants import TemporalInvariants
 from stackd.simulation.rollback_targets import RollbackTargets

@@ -11,7 +11,9 @@ from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from typing import Any
 
-from stackd.engine.slots import lifecycle, reaper, rollout, rollout_messages, update_pass, updater
+from stackd.engine.orchestrate import lifecycle
+from stackd.engine.slots import reaper
+from stackd.engine.update import rollout, rollout_messages, update_pass, updater
 from stackd.manager.core.cluster_time import SLOWEST
 from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.branches import BranchCoverage

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.orchestrate.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.runs import Run
 from stackd.engine.state.store import Changes

@@ -29,10 +29,10 @@ from queue import SimpleQueue
 ROOT = Path(__file__).resolve().parents[2]
 
 SERVICES = (
-    "slots/updater.py",
-    "slots/update_pass.py",
-    "slots/rollout.py",
-    "slots/lifecycle.py",
+    "update/updater.py",
+    "update/update_pass.py",
+    "update/rollout.py",
+    "orchestrate/lifecycle.py",
     "slots/restart_attempts.py",
     "slots/restart_policy.py",
     "slots/slot_set.py",

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from stackd.engine.slots.fitness import Fitness
+from stackd.engine.update.fitness import Fitness
 from tests.mutants.planted import Bug
 
 
@@ -28,19 +28,19 @@ MUTANTS = (
     ),
     Mutant(
         2,
-        Bug("a broken replica counts as serving", "stackd.engine.slots.fitness:_task_fitness", _returns(Fitness.SERVING)),
+        Bug("a broken replica counts as serving", "stackd.engine.update.fitness:_task_fitness", _returns(Fitness.SERVING)),
         "stop-first",
         ("sick",),
     ),
     Mutant(
         3,
-        Bug("a replica without a node blocks the update", "stackd.engine.slots.update_slots:_is_stranded", _returns(False)),
+        Bug("a replica without a node blocks the update", "stackd.engine.update.update_slots:_is_stranded", _returns(False)),
         "one-per-node",
         ("drain",),
     ),
     Mutant(
         4,
-        Bug("every version counts as having worked", "stackd.engine.slots.versions:has_worked", _returns(True)),
+        Bug("every version counts as having worked", "stackd.engine.update.versions:has_worked", _returns(True)),
         "auto-rollback",
         ("unplaceable",),
     ),

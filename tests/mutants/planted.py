@@ -142,14 +142,14 @@ def _no_wakeups(original: Any) -> Any:
 
 
 BUGS = (
-    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update_pass:update_config_of", _one_more_in_parallel),
+    Bug("updates exceed their parallelism by one", "stackd.engine.update.update_pass:update_config_of", _one_more_in_parallel),
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _ignores_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
-    Bug("restarts are not counted", "stackd.engine.slots.lifecycle:attempts_after", _returns_empty),
+    Bug("restarts are not counted", "stackd.engine.orchestrate.lifecycle:attempts_after", _returns_empty),
     Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.slot_set:still_stopping", _returns_none),
-    Bug("a slot number is allocated twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
+    Bug("a slot number is allocated twice", "stackd.engine.orchestrate.replicated:free_numbers", _all_numbers),
     Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _returns_empty),
     Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _returns_empty),
     Bug("updates ignore depends_on", "stackd.engine.step:waits_for_dependencies", _returns_false),
@@ -185,7 +185,7 @@ BUGS = (
     ),
     Bug(
         "prepared tasks never release their resources",
-        "stackd.engine.slots.update_pass:UpdatePass._preempt_prepared",
+        "stackd.engine.update.update_pass:UpdatePass._preempt_prepared",
         _returns_empty,
         found_by=("tests/unit/engine/test_stalled_updates.py",),
     ),

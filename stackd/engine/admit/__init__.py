@@ -167,13 +167,13 @@ from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseS
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.outcome.deadlines import restart_deadlines
-from stackd.engine.slots.canary import restart_observations
-from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.tag_lookups import ReportTagLookups
+from stackd.engine.update.canary import restart_observations
+from stackd.engine.update.rollout import reset_progress_deadlines
 
 __all__ = ["admit"]
 

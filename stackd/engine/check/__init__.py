@@ -13,7 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
 from stackd.engine.schedule.node_info import shared_listeners
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.ledger import UNUSED, Listener, Usage, charge_of, listeners

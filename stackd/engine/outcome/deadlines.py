@@ -15,7 +15,7 @@ from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
-from stackd.engine.slots.rollout import active_rollout, describe_blocking_task, update_config_of
+from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
@@ -26,6 +26,7 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.task_waits import has_excused_wait
 from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
+from stackd.engine.update.rollout import describe_blocking_task
 from stackd.spec.stack import FailureAction, RestartCondition
 
 RECOVERY_TIME = Duration(MINUTE)

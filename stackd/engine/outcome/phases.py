@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.base.time import Duration
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View

@@ -17,7 +17,7 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant
 from stackd.engine.schedule.node_info import BindAddresses, NodeInfo, ReusableResources, shared_addresses
 from stackd.engine.schedule.spread import Candidate, candidate
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.state.ledger import Listener, Usage
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import NOTHING, minus, overlap, unreserved

@@ -16,7 +16,7 @@ from stackd.engine.schedule.filters import applicable_filters, first_failed_filt
 from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
-from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
 from stackd.engine.slots.task_moves import is_move_replacement, last_move_attempt, move_task

@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
+from stackd.engine.orchestrate.fill import UNPLACED_MAX
 from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
@@ -29,7 +30,6 @@ from stackd.engine.schedule.volume_affinity import (
     release_lost_volumes,
     volume_affinities,
 )
-from stackd.engine.slots.fill import UNPLACED_MAX
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies

@@ -14,7 +14,7 @@ import msgspec
 from stackd.engine.schedule.node_set import reusable_resources
 from stackd.engine.schedule.placement import Placements, TaskGroup, place
 from stackd.engine.schedule.spread import NodeProvider
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.draft import Draft

@@ -1,1 +1,1 @@
-"""The orchestrators, restart logic, rolling updater and task reaper, which decide which tasks each service should have."""
+"""Replica slots: what their tasks are doing, what they wait for, and the operations that change or delete them."""

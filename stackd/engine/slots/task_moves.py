@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
 from stackd.engine.state.model import Task

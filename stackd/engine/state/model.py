@@ -260,7 +260,7 @@ class Service(Record, tag="service"):
     runs: Annotated[Runs | None, since(6)] = None
     one_off: Annotated[OneOff | None, since(6)] = None
     has_worked: Annotated[bool, since(7)] = False
-    """True if `spec` had worked before the last change. `slots.versions` also knows whether it has since."""
+    """True if `spec` had worked before the last change. `update.versions` also knows whether it has since."""
     outgoing: Annotated[tuple[PreviousSpec, ...], since(7)] = ()
     """The versions other than `previous` that tasks still ran at the last change. Their specs last only as long as the tasks.
     """
@@ -364,7 +364,7 @@ class Task(Record, tag="task"):
     - `order`: overrides the update order: stop-first if both tasks cannot fit at once, start-first for a move.
     - `overlap_until`: the deadline for stopping the old task of a move; 0 waits until this task runs.
     - `failures`, `failing_since`: the number of earlier failed tasks of this spec in the slot, and the time of the first.
-    - `is_canary`: the task runs beside its slot's old task, until the update adopts or stops it (`slots.canary`).
+    - `is_canary`: the task runs beside its slot's old task, until the update adopts or stops it (`update.canary`).
     - `why_made`, `why_stopped`: short reasons that are shown to users.
     """
 

@@ -161,7 +161,7 @@ class Rollout(Record, tag="rollout"):
     sweep: bool = True
     canary: Annotated[Canary | None, since(6)] = None
     proven_at: Annotated[Instant, since(7)] = Instant(0)
-    """The end of the first batch's monitor period, from which tasks get early checks, or 0 (`slots.early_checks`)."""
+    """The end of the first batch's monitor period, from which tasks get early checks, or 0 (`update.early_checks`)."""
     awaits_proof: Annotated[bool, since(7)] = False
     extended_at: Annotated[Instant, since(7)] = Instant(0)
     """The last time at which the loss of a node restarted the progress deadline (`outcome.deadlines`)."""

@@ -52,7 +52,7 @@ class Stranded(enum.StrEnum):
 
 
 class EarlyCheck(enum.StrEnum):
-    """The effect of a health check that passes before the first regular one (`slots.early_checks`)."""
+    """The effect of a health check that passes before the first regular one (`update.early_checks`)."""
 
     SERVE = "serve"
     """The task gets traffic, but stays STARTING until a regular check passes."""

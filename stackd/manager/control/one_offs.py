@@ -20,8 +20,8 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff, StopRun
+from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.triggered_jobs import current_run
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View

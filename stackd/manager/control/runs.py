@@ -14,9 +14,9 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.slots.slots import is_down
-from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.core.lookup import find_service

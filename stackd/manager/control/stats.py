@@ -23,7 +23,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND
-from stackd.engine.slots.triggered_jobs import current_run
+from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.state.model import Service, Task
 from stackd.manager.core.lookup import find_service, node_name
 from stackd.manager.core.writer import Writer

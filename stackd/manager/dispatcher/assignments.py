@@ -19,8 +19,7 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent, Spec
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
-from stackd.engine.slots.rollout import update_config_of
-from stackd.engine.slots.versions import earlier_version
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.state.data_identity import (
     ExpectedCopy,
 )
@@ -35,6 +34,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     expected_copies,
 )
+from stackd.engine.update.versions import earlier_version
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob

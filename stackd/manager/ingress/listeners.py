@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from stackd.engine.slots.slots import DesiredSpec
-from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes import routers_of
 from stackd.engine.state.view import View
+from stackd.engine.update.versions import earlier_version
 from stackd.ingress.desired_state import Listener, RouteBackend, route_key
 from stackd.spec.routing.router import Router
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stackd.base.ids import ServiceId
+from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
-from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.state.model import Service
 from stackd.engine.state.runs import Run, RunResult
 from stackd.engine.state.task_state import TaskState

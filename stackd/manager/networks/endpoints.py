@@ -14,7 +14,6 @@ import msgspec
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Task
 from stackd.engine.state.network_keys import active_key, pending_key
@@ -24,6 +23,7 @@ from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.update.versions import earlier_version
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import NetworkMember, WireGuardPeer

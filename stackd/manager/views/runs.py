@@ -10,11 +10,11 @@ from stackd.api.run_views import RunsView, RunView
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, Instant, after
+from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.dependencies import dependencies_of, startup_wait_reason
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.slots.job_attempts import is_finishing, running_attempts
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service
 from stackd.engine.state.runs import Run, Runs

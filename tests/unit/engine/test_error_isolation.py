@@ -9,9 +9,10 @@ import pytest
 from stackd.engine import step
 from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
 from stackd.engine.allocate import allocator
+from stackd.engine.orchestrate import global_service, jobs, lifecycle, replicated
 from stackd.engine.outcome import revision_results
 from stackd.engine.schedule import scheduler
-from stackd.engine.slots import dependencies, global_service, jobs, lifecycle, reaper, replicated
+from stackd.engine.slots import dependencies, reaper
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout

@@ -6,7 +6,7 @@ import pytest
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, RemoveStack, ReportNode, ScaleService, UpdateCluster
-from stackd.engine.slots.fill import UNPLACED_MAX
+from stackd.engine.orchestrate.fill import UNPLACED_MAX
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState

@@ -17,8 +17,7 @@ from stackd.engine.admit.inputs import (
     SetBackupTarget,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.slots.containment import for_successor
-from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
@@ -45,6 +44,7 @@ from stackd.engine.state.volume_copies import (
     lineage_on_disk,
     new_lineage,
 )
+from stackd.engine.update.containment import for_successor
 
 TARGETS_MAX = 64
 """Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""

@@ -9,9 +9,9 @@ from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.restore_inputs import CancelDataRollback, ReportDataRollback, StartDataRollback
+from stackd.engine.orchestrate.deployed_jobs import stop_job
 from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.slots.dependencies import has_started
-from stackd.engine.slots.deployed_jobs import stop_job
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.data_operations import DataRollback, RollbackPhase

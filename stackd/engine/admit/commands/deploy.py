@@ -43,7 +43,6 @@ from stackd.engine.outcome.revisions import has_converged, keep_manifests, lacks
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
-from stackd.engine.slots.versions import without_unproven_target
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
@@ -53,6 +52,7 @@ from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.stack_data import record_drill_schedule, stack_data
 from stackd.engine.state.values import SYSTEM, NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
+from stackd.engine.update.versions import without_unproven_target
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ServiceSettings
 

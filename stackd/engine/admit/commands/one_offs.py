@@ -18,9 +18,9 @@ from stackd.engine.admit.inputs import Applied
 from stackd.engine.admit.policy.validation import check_service
 from stackd.engine.admit.refusal import Refusal, service_of
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
+from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.triggered_jobs import current_run
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.executor_choice import chosen_executor

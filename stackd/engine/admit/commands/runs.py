@@ -14,9 +14,9 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
-from stackd.engine.slots.deployed_jobs import stop_job
+from stackd.engine.orchestrate.deployed_jobs import stop_job
+from stackd.engine.orchestrate.triggered_jobs import current_run, put_runs, with_current_schedule
 from stackd.engine.slots.job_attempts import finishing_job
-from stackd.engine.slots.triggered_jobs import current_run, put_runs, with_current_schedule
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service

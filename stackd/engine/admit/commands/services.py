@@ -14,13 +14,10 @@ from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, Sc
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
-from stackd.engine.slots.canary import begin_canary
+from stackd.engine.orchestrate.triggered_jobs import is_mid_run
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.job_attempts import is_protected, running_attempts
-from stackd.engine.slots.rollout import next_iteration, roll_back
-from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.update_order import update_blockers
-from stackd.engine.slots.versions import present_version, rollback_target, with_history
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
@@ -29,6 +26,9 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
 from stackd.engine.state.view import View
+from stackd.engine.update.canary import begin_canary
+from stackd.engine.update.rollout import next_iteration, roll_back
+from stackd.engine.update.versions import present_version, rollback_target, with_history
 from stackd.spec.changes import changed_fields, summarize_changes
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import REPLICAS_MAX, ServiceSettings, TaskSpec

@@ -11,14 +11,15 @@ from stackd.engine.admit.refusal import Refusal, service_of, stack_of
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.slots.dependencies import dependencies_of
 from stackd.engine.slots.job_attempts import is_protected, migrations_using, running_attempts
-from stackd.engine.slots.rollout import current_rollout, put_rollout
-from stackd.engine.slots.versions import has_worked
+from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.values import ACTIVE, Principal, RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.update.rollout import put_rollout
+from stackd.engine.update.versions import has_worked
 
 
 def affected_services(view: View, given: SetStopped) -> list[Service]:

@@ -8,9 +8,9 @@ import msgspec
 
 from stackd.engine.admit.commands.job_versions import decide_run
 from stackd.engine.admit.commands.services import change_service
+from stackd.engine.orchestrate.triggered_jobs import is_mid_run
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.job_attempts import migrations_using, next_review, running_attempts
-from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft

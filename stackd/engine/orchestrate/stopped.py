@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots import jobs
-from stackd.engine.slots.fill import empty_slot
+from stackd.engine.orchestrate import jobs
+from stackd.engine.orchestrate.fill import empty_slot
 from stackd.engine.slots.orphans import orphan_lost
-from stackd.engine.slots.rollout import open_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import has_completed
 from stackd.engine.slots.volumes import reconcile_volumes
+from stackd.engine.update.rollout import open_rollout
 
 
 def reconcile(slots: SlotSet) -> None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from stackd.base.time import Instant
-from stackd.engine.slots.containment import for_empty_slot
 from stackd.engine.slots.restart_attempts import attempts_after
-from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, still_stopping
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED
+from stackd.engine.update.containment import for_empty_slot
 
 UNPLACED_MAX = 1_000
 """Maximum number of unscheduled tasks per service.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from stackd.base.time import MILLISECOND, Duration, Instant, after
 from stackd.engine.slots.health_checks import skips_monitor
-from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import Slot, is_live, is_running
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View

@@ -23,28 +23,11 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from stackd.base.time import Instant, after
-from stackd.engine.slots.containment import for_empty_slot
-from stackd.engine.slots.early_checks import with_proof
-from stackd.engine.slots.fill import fill_slot
-from stackd.engine.slots.fitness import Fitness, fitness_of
-from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
-from stackd.engine.slots.rollout import (
-    current_rollout,
-    open_rollout,
-    put_rollout,
-    update_config_of,
-)
+from stackd.engine.slots.restart_attempts import attempts_so_far
+from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_running, is_unplaceable
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.slots.update_pass import UpdatePass
-from stackd.engine.slots.update_slots import (
-    UpdateSlot,
-    needs_update,
-    upcoming_slots,
-    update_slot_of,
-)
-from stackd.engine.slots.versions import has_lasted
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
@@ -52,6 +35,19 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.update.containment import for_empty_slot
+from stackd.engine.update.early_checks import with_proof
+from stackd.engine.update.fitness import Fitness, fitness_of
+from stackd.engine.update.probation import EARLY_FAILURE_WINDOW, probation_end
+from stackd.engine.update.rollout import open_rollout, put_rollout
+from stackd.engine.update.update_pass import UpdatePass
+from stackd.engine.update.update_slots import (
+    UpdateSlot,
+    needs_update,
+    upcoming_slots,
+    update_slot_of,
+)
+from stackd.engine.update.versions import has_lasted
 from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
 
 
@@ -232,7 +228,8 @@ def _restore_replicas(slots: SlotSet, rollout: Rollout, update_slots: Sequence[U
         # If only the placement has changed, a task of the earlier version counts as new too.
         if (earlier := for_empty_slot(slots, slot)) is not slots and earlier.service.spec != new.spec:
             slots.remove(new, "the update is paused")
-            fill_slot(slots, slot.key)
+            reason, restarts = "the replica returns to its earlier version", attempts_so_far(draft, earlier.service, slot)
+            earlier.start(earlier.create_task(slot.key, reason, held=True, restarts=restarts), reason)
 
 
 def follow_placements(draft: Draft) -> None:

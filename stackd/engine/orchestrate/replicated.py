@@ -11,13 +11,13 @@ from itertools import count, islice
 from typing import NamedTuple
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
-from stackd.engine.slots.fitness import Fitness, fitness_of
+from stackd.engine.orchestrate.fill import empty_slot, fill_slot, pending_task_budget
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
 from stackd.engine.state.constraints import spread_values
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.update.fitness import Fitness, fitness_of
 
 _NO_NODE = NodeId("")
 

@@ -15,14 +15,6 @@ import msgspec
 
 from stackd.base.time import SECOND, after
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
-from stackd.engine.slots.rollout import (
-    act_on_failure,
-    describe_blocking_task,
-    describe_ended_task,
-    progress_deadline,
-    put_rollout,
-    start_rollout,
-)
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
 from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
@@ -33,6 +25,14 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.update.rollout import (
+    act_on_failure,
+    describe_blocking_task,
+    describe_ended_task,
+    progress_deadline,
+    put_rollout,
+    start_rollout,
+)
 from stackd.spec.stack import FailureAction
 
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.health_checks import has_health_check, is_checked
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -22,6 +21,7 @@ from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import ACTIVE, RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
+from stackd.engine.update.versions import earlier_version
 from stackd.spec.stack import Healthcheck, TaskSpec, UpdateConfig
 
 DEFAULT_INTERVAL = Duration(30 * SECOND)

@@ -7,22 +7,10 @@ from heapq import merge
 from itertools import chain
 
 from stackd.base.time import Instant, after
-from stackd.engine.slots.early_checks import batch_size
-from stackd.engine.slots.fitness import Fitness
 from stackd.engine.slots.restart_attempts import attempts_so_far
-from stackd.engine.slots.rollout import (
-    progress_deadline,
-    put_rollout,
-    update_config_of,
-)
-from stackd.engine.slots.rollout_messages import describe_completion
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_running, is_unplaceable
-from stackd.engine.slots.update_slots import (
-    END_OF_SLOTS,
-    PREEMPTION_DELAY_NS,
-    UpdateSlot,
-)
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Task
@@ -31,6 +19,15 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.update.early_checks import batch_size
+from stackd.engine.update.fitness import Fitness
+from stackd.engine.update.rollout import progress_deadline, put_rollout
+from stackd.engine.update.rollout_messages import describe_completion
+from stackd.engine.update.update_slots import (
+    END_OF_SLOTS,
+    PREEMPTION_DELAY_NS,
+    UpdateSlot,
+)
 from stackd.spec.stack import REPLICAS_MAX, TaskSpec, UpdateConfig, UpdateOrder
 
 LOOKAHEAD_MAX = 4

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.health import explain_rollout_delay
-from stackd.engine.slots.rollout import (
-    describe_blocking_task,
-    put_rollout,
-    update_config_of,
-)
+from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, RolloutState
+from stackd.engine.update.rollout import describe_blocking_task, put_rollout
 
 _CANARY_MESSAGES = {
     CanaryPhase.STARTING: "canary is starting",

@@ -5,7 +5,7 @@ A node that joins or recovers gets its task immediately, outside any rolling upd
 
 from __future__ import annotations
 
-from stackd.engine.slots.fill import empty_slot, fill_slot
+from stackd.engine.orchestrate.fill import empty_slot, fill_slot
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_finished, is_paused, node_condition, node_eviction_reason, node_matches, nodes_in
 from stackd.engine.state.model import Node

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.slots import jobs
+from stackd.engine.orchestrate import jobs
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import running_attempts

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
 from stackd.engine.slots.stability import consecutive_failures, stable_at
-from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.update.versions import earlier_version
 
 
 class Fitness(enum.IntEnum):

@@ -6,17 +6,17 @@ Restarts, drains and scaling create tasks outside the updater's limits. These fu
 from __future__ import annotations
 
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.rollout import current_rollout
+from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, node_matches
 from stackd.engine.slots.task_moves import drains_start_first
-from stackd.engine.slots.versions import earlier_version, has_lasted, has_worked
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
+from stackd.engine.update.versions import earlier_version, has_lasted, has_worked
 from stackd.spec.stack import FailureAction
 
 

@@ -15,9 +15,9 @@ from stackd.base.time import SECOND, Instant, after
 from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
-from stackd.engine.slots.versions import present_version, with_history
 from stackd.engine.state.canary import Canary, CanaryPhase
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
@@ -27,28 +27,8 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.task_waits import has_excused_wait
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.update.versions import present_version, with_history
 from stackd.spec.stack import FailureAction, ServiceSettings, UpdateConfig, UpdateOrder
-
-
-def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
-    """Return the service's rollback config during a rollback, otherwise its update config."""
-    if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
-        return service.settings.rollback
-    return service.settings.update
-
-
-def current_rollout(view: View, service: Service) -> Rollout | None:
-    """Return the active or paused rollout of the service's current spec version, or None."""
-    rollout = view.rollouts.get(service.id)
-    if rollout is None or rollout.spec_version != service.spec_version:
-        return None
-    return rollout if rollout.state in ACTIVE or rollout.state in PAUSED else None
-
-
-def active_rollout(view: View, service: Service) -> Rollout | None:
-    """Return the rollout in progress for the service's current spec version, or None."""
-    rollout = current_rollout(view, service)
-    return rollout if rollout is not None and rollout.state in ACTIVE else None
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:

@@ -19,12 +19,10 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.time import Instant, after
-from stackd.engine.slots.containment import for_successor
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
-from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import (
     Slot,
@@ -42,6 +40,8 @@ from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, Availability, StartGate
+from stackd.engine.update.containment import for_successor
+from stackd.engine.update.probation import probation_end
 from stackd.spec.stack import ServiceMode
 
 

@@ -12,8 +12,6 @@ from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.slots.fitness import Fitness, fitness_of
-from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live, is_unplaceable, never_started
@@ -23,6 +21,8 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import SLOTS_PER_BLOCK
+from stackd.engine.update.fitness import Fitness, fitness_of
+from stackd.engine.update.probation import probation_end
 
 END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
 """Saved position of a rolling update that has passed all replica slots. It sorts after every real slot number."""
