@@ -34,7 +34,8 @@ from stackd.cli.core.exit import run_and_exit
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
-from stackd.cli.wait.progress import NullProgress, wait_for
+from stackd.cli.wait.progress import NullProgress
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation
 from stackd.daemon.executors import AUTO, DOCKER, PROCESS
 from stackd.daemon.state.identity import load_identity

@@ -50,7 +50,7 @@ _TIME = SimpleNamespace(
 REPLACEMENTS = {
     "stackd.cli.wait.poll.time": _TIME,
     "stackd.cli.core.reconnect.time": _TIME,
-    "stackd.cli.wait.progress._watch_once": lambda client, request, _: client.stream(WATCH, request),
+    "stackd.cli.wait.watch._watch_once": lambda client, request, _: client.stream(WATCH, request),
 }
 """The command's clock, and the thread that enforces `--timeout`."""
 

@@ -7,12 +7,17 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 import msgspec
 
 from stackd.api.views import API_VERSION, ProblemView
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
 from stackd.cli.core.width import wrap
+
+if TYPE_CHECKING:
+    from stackd.api.control.revisions import EvidenceView
 
 EXIT_CHANGES = 2
 EXIT_USAGE = 64
@@ -31,6 +36,10 @@ class RolloutError(StackdError):
     """A wait that has ended without convergence. `problems` are those of the services concerned, with their evidence."""
 
     problems: tuple[ProblemView, ...] = ()
+    evidence: tuple[EvidenceView, ...] = ()
+    """What the history has kept of the failed tasks."""
+    log_quote: str = ""
+    """The end of the log, which was printed already. JSON adds it to the message, because programs read nothing else."""
 
 
 class RolloutTimedOut(RolloutError):
@@ -120,7 +129,8 @@ def _document(code: str, message: str, *, hint: str | None = None, position: Pos
 
 
 def _error_document(error: StackdError) -> dict[str, object]:
-    document = _document(error.code, error.message, hint=error.hint, position=error.position)
+    message = error.message + error.log_quote if isinstance(error, RolloutError) else error.message
+    document = _document(error.code, message, hint=error.hint, position=error.position)
     return document | {"problems": error.problems} if isinstance(error, RolloutError) and error.problems else document
 
 

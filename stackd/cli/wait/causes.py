@@ -8,8 +8,9 @@ from dataclasses import replace
 
 from stackd.api.views import ProblemView, ServiceView
 from stackd.base.formatting import format_binary_size, without_numbers
+from stackd.cli.core.errors import RolloutError
 from stackd.cli.render.problems import evidence_lines, sentence
-from stackd.cli.wait.verdict import RolloutResult, Verdict
+from stackd.cli.wait.verdict import FAILURES, RolloutResult, Verdict
 
 REPORTS_PER_CAUSE = 3
 """Number of times that one cause is printed with new log lines. More would be a copy of the log."""
@@ -40,10 +41,25 @@ class CauseReporter:
                 (sentence(problem) if is_new else f"{problem.task or verdict.name}:", *evidence_lines(lines), *hint)
             )
 
+    def remaining(self, error: RolloutError) -> Iterator[str]:
+        """Yield the log lines of a failure that haven't been printed, such as those of a task that a revert has removed."""
+        seen = {line for lines in self._lines.values() for line in lines}
+        logs = [(one.task or one.subject, one.evidence) for one in error.problems]
+        for task, log in (*logs, *((one.task, one.last_lines) for one in error.evidence)):
+            if lines := [line for line in log if without_numbers(line) not in seen]:
+                seen.update(map(without_numbers, lines))
+                yield "\n".join((f"{task}:", *evidence_lines(lines)))
+
 
 def without_causes(verdicts: Iterable[Verdict]) -> list[Verdict]:
-    """Shorten the reasons that `CauseReporter` prints, so that progress lines don't repeat them."""
-    return [replace(one, reason=one.problem.what) if one.problem and _is_explained(one) else one for one in verdicts]
+    """Shorten the reasons that `CauseReporter` or the command's error prints, so that progress lines don't repeat them."""
+
+    def reason(one: Verdict) -> str:
+        if one.result in FAILURES:
+            return ""
+        return one.problem.what if one.problem and _is_explained(one) else one.reason
+
+    return [replace(one, reason=reason(one)) for one in verdicts]
 
 
 def restart_phases(verdicts: Iterable[Verdict]) -> dict[str, str]:
@@ -59,14 +75,22 @@ def startup_phases(services: Sequence[ServiceView]) -> dict[str, str]:
     return {one.name: "starting" for one in new} if len(services) > 1 else {}
 
 
-def quote_evidence(problem: ProblemView | None) -> str:
-    """Format the end of a problem's evidence as a suffix for an error message, or return "" if there is none."""
+def quote_log(error: RolloutError) -> str:
+    """Format the end of a failure's log as a suffix for its message, or return "" if there is none."""
+    parts = []
+    for problem in error.problems:
+        log = problem.evidence[:-1] if problem.failed_check else problem.evidence
+        parts += [f'its log ends with "{log[-1]}"'] if log else []
+        parts += [f'its health check says "{problem.failed_check}"'] if problem.failed_check else []
+    parts = parts or [f'its log ends with "{one.last_lines[-1]}"' for one in error.evidence if one.last_lines]
+    return f" ({'; '.join(parts)})" if parts else ""
+
+
+def describe_exit(problem: ProblemView | None) -> str:
+    """Format what a task's log doesn't say about its end as a suffix for an error message, or return ""."""
     if problem is None:
         return ""
-    log = problem.evidence[:-1] if problem.failed_check else problem.evidence
-    parts = [f'its log ends with "{log[-1]}"'] if log else []
-    parts += [f'its health check says "{problem.failed_check}"'] if problem.failed_check else []
-    parts += ["it exited with code 0"] if problem.exit_code == 0 and problem.kind in ("failing", "unavailable") else []
+    parts = ["it exited with code 0"] if problem.exit_code == 0 and problem.kind in ("failing", "unavailable") else []
     parts += [f"its memory limit is {format_binary_size(problem.memory_limit_bytes)}"] if problem.memory_limit_bytes else []
     return f" ({'; '.join(parts)})" if parts else ""
 

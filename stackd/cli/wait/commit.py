@@ -12,7 +12,7 @@ from stackd.base.time import Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.revert import or_revert
 
 
 def sync_commit(
@@ -42,8 +42,8 @@ def sync_commit(
         case CommitState.SUPERSEDED:
             raise Superseded("rollout.superseded", message, hint="run `stackd history` to see the later commits")
         case _:
-            raise_if_reverted(daemon, lambda one: one.source in names and one.commit == result.commit)
-            raise RolloutFailed("rollout.failed", message, hint=hint)
+            error = RolloutFailed("rollout.failed", message, hint=hint)
+            raise or_revert(daemon, error, lambda one: one.source in names and one.commit == result.commit)
 
 
 def describe_commit(result: CommitResultView) -> str:

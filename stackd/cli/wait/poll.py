@@ -1,6 +1,6 @@
 """Polling loops for CLI commands that wait for an operation. Ctrl-C or a timeout ends the wait, but not the operation.
 
-Service rollouts aren't polled, because the daemon streams their progress (see `progress.py`). Node changes are polled because
+Service rollouts aren't polled, because the daemon streams their progress (see `watch.py`). Node changes are polled because
 they are rare, and the responding manager may change during the wait.
 """
 
@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Generator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
-
-import click
 
 from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolloutTimedOut
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.waiter import Report, follow
 
 T = TypeVar("T")
 
@@ -48,34 +48,29 @@ class PollResult:
 
 
 def wait_with_progress(invocation: Invocation, poll: Callable[[], PollResult], timeout: Duration, hint: str) -> None:
-    """Poll until the operation is done, showing its progress. Unavailable is retried, because a leader election may be in
-    progress.
+    """Poll until the operation is done, showing its progress.
 
     Raises RolloutTimedOut after `timeout` (0 for no limit). `hint` is shown on a timeout or Ctrl-C, and says how to follow up.
     """
-    display = create_display(invocation)
-    seen: Mapping[str, str] = {}
-
-    def show(lines: Mapping[str, str]) -> None:
-        nonlocal seen
-        seen = lines
-        display.show(lines)
-
-    try:
-        if not poll_until(lambda: _is_done(poll, show), timeout / SECOND if timeout else math.inf, POLL_INTERVAL_SECONDS):
-            raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=hint)
-    except KeyboardInterrupt:
-        display.close()
-        click.echo(f"interrupted: {hint}", err=True)
-        raise
-    finally:
-        display.close()
+    follow(create_display(invocation), poll_reports(poll, timeout, hint), hint)
 
 
-def _is_done(poll: Callable[[], PollResult], show: Callable[[Mapping[str, str]], None]) -> bool:
-    try:
-        result = poll()
-    except Unavailable:
-        return False
-    show(result.lines)
-    return result.done
+def poll_reports(poll: Callable[[], PollResult], timeout: Duration, hint: str) -> Generator[Report]:
+    """Yield the lines of each poll until the operation is done. Raises RolloutTimedOut."""
+    lines: Mapping[str, str] = {}
+    for result in polls(poll, timeout):
+        yield Report(lines := result.lines)
+        if result.done:
+            return
+    raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *lines.values())), hint=hint)
+
+
+def polls(poll: Callable[[], T], timeout: Duration) -> Generator[T]:
+    """Yield the results of `poll` until the timeout. Unavailable is retried, because a leader election may be in progress."""
+    deadline = time.monotonic() + timeout / SECOND if timeout else math.inf
+    while True:
+        with suppress(Unavailable):
+            yield poll()
+        if time.monotonic() >= deadline:
+            return
+        time.sleep(POLL_INTERVAL_SECONDS)

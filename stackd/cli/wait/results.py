@@ -7,12 +7,13 @@ from dataclasses import replace
 
 from stackd.api.control.service import Services
 from stackd.api.views import OutcomeView, ServiceView
+from stackd.cli.core.errors import RolledBack, RolloutError, RolloutFailed, Superseded
 from stackd.cli.wait.older_managers import infer_verdict, with_failed_dependents
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, converged_verdict, waiting_verdict
 
 FAIL_FAST_CRASHES = 3
 
-_OF_REVISION = {
+STORED_RESULTS = {
     "converged": RolloutResult.CONVERGED,
     "failed": RolloutResult.FAILED,
     "rolled_back": RolloutResult.ROLLED_BACK,
@@ -28,13 +29,22 @@ def command_result(snapshot: Services, expectation: RolloutExpectation) -> Rollo
     """
     evaluated = verdicts(snapshot.items, expectation)
     stored = [snapshot.results[key] for key in expectation.revisions if key in snapshot.results]
-    result = _worst(_OF_REVISION.get(state, RolloutResult.WAITING) for state in stored) if stored else outcome(evaluated)
+    result = _worst(STORED_RESULTS.get(state, RolloutResult.WAITING) for state in stored) if stored else outcome(evaluated)
     if result is RolloutResult.CONVERGED:
         return outcome(one for one in evaluated if one.name in expectation.gone)
     awaited = _awaited(snapshot, expectation)
     states = {one.outcome.state for one in awaited if one.outcome is not None}
     gives_up = ("paused" in states and "rolling" not in states) or any(_keeps_crashing(one, expectation) for one in awaited)
     return RolloutResult.FAILED if result is RolloutResult.WAITING and gives_up else result
+
+
+def result_error(result: RolloutResult, message: str, hint: str) -> RolloutError:
+    """Return the error, and thus the exit code, of a wait that has ended without convergence."""
+    if result is RolloutResult.SUPERSEDED:
+        return Superseded("rollout.superseded", message, hint=hint)
+    if result is RolloutResult.ROLLED_BACK:
+        return RolledBack("rollout.rolled_back", message, hint=hint)
+    return RolloutFailed("rollout.failed", message, hint=hint)
 
 
 def will_end(snapshot: Services, expectation: RolloutExpectation) -> bool:

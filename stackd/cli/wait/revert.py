@@ -6,26 +6,27 @@ from collections.abc import Callable
 
 from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
-from stackd.cli.core.errors import RolledBack
+from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
-from stackd.cli.wait.verdict import describe_result
 
 REVERT_SECONDS = 3.0
 """Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
 
 _COMMIT = 12
 
-
-def raise_if_reverted(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> None:
-    """After a failed rollout, raise RolledBack if the cluster automatically reverts the deployment within REVERT_SECONDS.
-    `is_ours` picks out the caller's deployment in the deployment history; the latest match is used.
-    """
-    if error := poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, POLL_INTERVAL_SECONDS):
-        raise error
+IsOurs = Callable[[RevisionView], bool]
+"""Selects a command's deployment in the history. The latest match counts."""
 
 
-def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> RolledBack | None:
+def or_revert(daemon: Daemon, error: RolloutError, is_ours: IsOurs | None) -> RolloutError:
+    """Return RolledBack if the cluster reverts the failed deployment within REVERT_SECONDS, and otherwise `error`."""
+    if is_ours is None:
+        return error
+    return poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or error
+
+
+def _find_revert(daemon: Daemon, is_ours: IsOurs) -> RolledBack | None:
     """Return the error to report if the deployment history shows that the caller's deployment, the latest record that matches
     `is_ours`, has been reverted to an earlier version. Otherwise return None.
     """
@@ -44,4 +45,6 @@ def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> Rol
     hint = "run `stackd history` to see both revisions, then deploy a fixed version"
     if failed.snapshots:
         hint += f"; to undo its changes to the data too, run `stackd rollback {revert.id} --with-data`"
-    return RolledBack("rollout.rolled_back", f"{summary}: {describe_result(failed)}", hint=hint)
+    error = RolledBack("rollout.rolled_back", f"{summary}: {failed.message}", hint=hint)
+    error.evidence = failed.evidence
+    return error

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 
-from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
@@ -14,8 +13,8 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.cli.wait.progress import create_display, wait_for
-from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _COMMIT = 12
@@ -38,13 +37,9 @@ def wait_for_sources(
         for name in awaiting:
             status = daemon.call(SYNC, SyncRequest(source=name, only_news=True))
     expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
-    try:
-        wait_for(daemon, create_display(invocation), expectation, timeout)
-    except (RolloutFailed, RolledBack, Superseded):
-        for one in _selected(status, source):
-            if one.reverts:
-                raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
-        raise
+    reverting = {(one.name, one.seen) for one in _selected(status, source) if one.reverts}
+    may_revert = (lambda one: (one.source, one.commit) in reverting) if reverting else None
+    wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
     awaited = {one.name: one.seen for one in status.sources}
     for one in _selected(daemon.call(STATUS, Empty()), source):
         if one.seen == awaited.get(one.name):  # a newer commit has a result of its own
@@ -110,7 +105,3 @@ def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
             raise RolloutFailed("rollout.failed", f"{subject} has failed{back}", hint=hint)
         case "superseded":
             raise Superseded("rollout.superseded", f"{subject} was superseded before it converged{back}", hint=hint)
-
-
-def _is_revision_of(source: str, commit: str, revision: RevisionView) -> bool:
-    return (revision.source, revision.commit) == (source, commit)

@@ -6,7 +6,6 @@ import enum
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from stackd.api.control.revisions import RevisionView
 from stackd.api.views import EventView, ProblemView, ServiceView
 from stackd.base.formatting import describe_principal
 
@@ -21,6 +20,9 @@ class RolloutResult(enum.Enum):
     SUPERSEDED = "superseded"
     ROLLED_BACK = "rolled-back"
     FAILED = "failed"
+
+
+FAILURES = (RolloutResult.FAILED, RolloutResult.ROLLED_BACK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +117,7 @@ def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]
 
 def _progress(verdict: Verdict, service: ServiceView | None) -> str:
     if service is None or service.stopped:
-        return verdict.reason
+        return verdict.reason or verdict.result.value
     if service.runs is not None and verdict.result is RolloutResult.CONVERGED:
         by_hand = "a one-off command" if service.runs.one_off_of else "runs by hand"
         return f"runs on the schedule {service.runs.schedule}" if service.runs.schedule else by_hand
@@ -144,9 +146,3 @@ def _state_text(verdict: Verdict, service: ServiceView) -> str:
         return "  ".join(filter(None, (state, verdict.reason)))
     word = verdict.result.value.replace("-", " ")
     return f"{word}: {verdict.reason}" if verdict.reason else word
-
-
-def describe_result(revision: RevisionView) -> str:
-    """Return the stored explanation of a revision's result, with the last log line of a task that failed."""
-    lines = next((one.last_lines for one in revision.evidence if one.last_lines), ())
-    return f'{revision.message} (its log ends with "{lines[-1]}")' if lines else revision.message

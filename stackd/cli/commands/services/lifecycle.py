@@ -16,7 +16,8 @@ from stackd.cli.core.options import example, host_option, timeout_option, wait_o
 from stackd.cli.render.results import report, result_option
 from stackd.cli.targets import Needs, Resolver, Target, complete_target, hint_with, names_for
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.cli.wait.progress import create_display, wait_for
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.service_change import change_services
 from stackd.cli.wait.verdict import RolloutExpectation
 

@@ -20,7 +20,8 @@ from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import ago
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.cli.wait.progress import create_display, wait_for
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _CONTINUES = "the rollback continues; run `stackd status` to follow it, or `stackd rollback --cancel` to end it"

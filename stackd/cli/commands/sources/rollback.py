@@ -35,7 +35,8 @@ from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import plan_text
 from stackd.cli.targets import Resolver, Target, hint_with, source_of
-from stackd.cli.wait.progress import create_display, wait_for
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _REVISION = 12

@@ -35,7 +35,6 @@ from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.confirm import ask, confirm
-from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
     StackSelection,
@@ -53,8 +52,8 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.render.problems import problem_lines
 from stackd.cli.stack_files import StackFile, read_stacks
-from stackd.cli.wait.progress import create_display, wait_for
-from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.urls import fetch_urls, url_lines
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.key_positions import key_positions
@@ -194,13 +193,9 @@ def apply(
                 revisions=(response.revision,) if response.changed else (),
                 fails_fast=fail_fast,
             )
-            try:
-                with migration.handing_over(invocation) if migration else nullcontext():
-                    wait_for(daemon, create_display(invocation), expectation, timeout)
-            except (RolloutFailed, RolledBack, Superseded):
-                if request.reverts:
-                    raise_if_reverted(daemon, lambda one: one.id == response.revision)
-                raise
+            may_revert = (lambda one: one.id == response.revision) if request.reverts else None
+            with migration.handing_over(invocation) if migration else nullcontext():
+                wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
             if migration is not None:
                 migration.finish()
             urls = fetch_urls(daemon, stacks)

@@ -89,7 +89,7 @@ def test_ctrl_c_exits_with_130_and_says_that_the_rollout_continues(stackd: CliRu
     def interrupted(*_: object) -> Iterator[object]:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("stackd.cli.wait.progress._snapshots", interrupted)
+    monkeypatch.setattr("stackd.cli.wait.rollout.watch_services", interrupted)
     ended = stackd("service", "scale", "shop_web=4")
     assert ended.code == 130
     assert ended.err == "interrupted: the rollout continues; run `stackd status` to check its progress\n"

@@ -31,11 +31,11 @@ def test_swallowed_keyboard_interrupt_is_raised_again() -> None:
 
 UNNOTICED = """
 import queue, signal, threading
-from stackd.cli.wait.progress import _read_until_deadline, _TimeLimit
+from stackd.cli.wait.watch import _read_until_deadline, TimeLimit
 
 threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGINT)).start()
 try:
-    next(_read_until_deadline(queue.SimpleQueue(), _TimeLimit(0)))
+    next(_read_until_deadline(queue.SimpleQueue(), TimeLimit(0)))
 except KeyboardInterrupt:
     print("interrupted", flush=True)
 """

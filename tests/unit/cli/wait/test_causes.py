@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from stackd.api.views import ProblemView
-from stackd.cli.wait.causes import REPORTS_PER_CAUSE, CauseReporter, quote_evidence, without_causes
+from stackd.cli.core.errors import RolloutFailed
+from stackd.cli.wait.causes import REPORTS_PER_CAUSE, CauseReporter, quote_log, without_causes
 from stackd.cli.wait.verdict import RolloutResult, Verdict
 
 
@@ -44,4 +45,6 @@ def test_earlier_rollback_and_silent_start_print_nothing():
 
 def test_error_tells_the_log_from_the_health_check():
     problem = verdict("ready", "health check: 404", failed_check="404").problem
-    assert quote_evidence(problem) == ' (its log ends with "ready"; its health check says "404")'
+    error = RolloutFailed("rollout.failed", "failed")
+    error.problems = (problem,)
+    assert quote_log(error) == ' (its log ends with "ready"; its health check says "404")'

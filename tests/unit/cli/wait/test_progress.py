@@ -13,7 +13,8 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import MINUTE, Duration
 from stackd.cli.core import reconnect
 from stackd.cli.core.errors import RolloutFailed
-from stackd.cli.wait.progress import NullProgress, wait_for
+from stackd.cli.wait.progress import NullProgress
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation
 from tests.support.fakes.control_service import MemoryDaemon, MemoryStream, a_problem, a_service
 

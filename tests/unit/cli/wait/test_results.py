@@ -14,9 +14,10 @@ from stackd.api.views import OutcomeView, RefusalView
 from stackd.base.time import MILLISECOND, MINUTE
 from stackd.cli.core.errors import RolloutTimedOut
 from stackd.cli.core.options import DefaultTimeout
-from stackd.cli.wait import progress
-from stackd.cli.wait.progress import NullProgress, wait_for
+from stackd.cli.wait import watch as watching
+from stackd.cli.wait.progress import NullProgress
 from stackd.cli.wait.results import command_result
+from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
 from tests.support.fakes.control_service import MemoryDaemon, MemoryStream, a_service
 
@@ -82,11 +83,11 @@ def test_default_timeout_yields_to_the_progress_deadline(monkeypatch):
     def an_hour_until_convergence(_request):
         yield snapshot("rolling", OutcomeView(state="rolling"))
         shown.wait()
-        monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + 3600))
-        time.sleep(10 * progress.MAX_BLOCK_SECONDS)
+        monkeypatch.setattr(watching, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + 3600))
+        time.sleep(10 * watching.MAX_BLOCK_SECONDS)
         yield snapshot("converged", OutcomeView(state="converged"))
 
-    monkeypatch.setattr(progress, "MAX_BLOCK_SECONDS", 0.01)
+    monkeypatch.setattr(watching, "MAX_BLOCK_SECONDS", 0.01)
     shown, daemon = threading.Event(), MemoryDaemon()
     monkeypatch.setattr(
         daemon, "stream", lambda _, request: MemoryStream(lambda: an_hour_until_convergence(request), threading.Event())

@@ -86,6 +86,13 @@ def test_timeout_has_the_evidence_as_text_and_as_data(stackd, shop):
     assert error["problems"][0]["evidence"] == list(problem.evidence)
 
 
+def test_failure_and_its_log_are_printed_once(stackd, shop):
+    problem = ProblemView(level="act", kind="paused", subject="shop_web", what="paused", task="shop_web.1", evidence=("no db",))
+    stackd.control.pushed = ([a_service(rollout=a_rollout("paused", message="exit 1"), problem=problem)],)
+    ended = stackd("apply", "-f", shop)
+    assert (ended.code, ended.err.count("exit 1"), ended.err.count("no db")) == (5, 1, 1)
+
+
 def test_several_new_services_get_one_line_each_until_they_run(stackd, shop):
     names, new = ("shop_web", "shop_db"), {"converged": False, "health": "progressing", "running": 0, "updated": 0}
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=names)

@@ -1,0 +1,108 @@
+"""Waits for the rollout of services. After Ctrl-C or a timeout the rollout continues, and the user is told so."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing
+
+from stackd.api.control.service import EVENTS, HISTORY, EventsRequest, HistoryRequest, ListRequest
+from stackd.base.errors import Unavailable
+from stackd.base.time import Duration
+from stackd.cli.core.errors import RolloutError, RolloutTimedOut
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.causes import describe_exit
+from stackd.cli.wait.progress import ProgressDisplay
+from stackd.cli.wait.results import command_result, result_error, verdicts, will_end
+from stackd.cli.wait.revert import IsOurs, or_revert
+from stackd.cli.wait.verdict import (
+    FAILURES,
+    RolloutExpectation,
+    RolloutResult,
+    Verdict,
+    latest_change,
+)
+from stackd.cli.wait.waiter import Report, follow
+from stackd.cli.wait.watch import FOLLOW_UP_HINT, TimeLimit, watch_services
+
+AUDIT_EVENT_LIMIT = 1000
+"""Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
+
+
+def wait_for(
+    client: Daemon,
+    display: ProgressDisplay,
+    expectation: RolloutExpectation,
+    timeout: Duration,
+    may_revert: IsOurs | None = None,
+) -> None:
+    """Wait until the expected services converge. `may_revert` selects the deployment, if a failure reverts it.
+
+    Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
+    connection to the daemon is lost.
+    """
+    follow(display, rollout_reports(client, expectation, timeout, may_revert), FOLLOW_UP_HINT)
+
+
+def rollout_reports(
+    client: Daemon, expectation: RolloutExpectation, timeout: Duration, may_revert: IsOurs | None
+) -> Generator[Report]:
+    """Yield a report whenever one of the expected services changes, until they have a result."""
+    request = ListRequest(names=(*expectation.services, *expectation.gone), revisions=expectation.revisions)
+    limit = TimeLimit(timeout)
+    evaluated: tuple[Verdict, ...] = ()
+    try:
+        with closing(watch_services(client, request, limit)) as snapshots:
+            for snapshot in snapshots:
+                evaluated = verdicts(snapshot.items, expectation)
+                yield Report.of_services(snapshot.items, evaluated)
+                if (result := command_result(snapshot, expectation)) is not RolloutResult.WAITING:
+                    break
+                limit.suspend_if(will_end(snapshot, expectation))
+            else:
+                raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=FOLLOW_UP_HINT)
+    except RolloutTimedOut as error:
+        unfinished = [one for one in evaluated if one.result is not RolloutResult.CONVERGED]
+        error.message += "".join(f"; {_format_reason(one)}{describe_exit(one.problem)}" for one in unfinished)
+        error.problems = tuple(one.problem for one in unfinished if one.problem)
+        raise
+    if result is not RolloutResult.CONVERGED:
+        raise or_revert(client, _error_of(client, expectation, result, evaluated), may_revert)
+
+
+def _error_of(
+    client: Daemon, expectation: RolloutExpectation, result: RolloutResult, evaluated: tuple[Verdict, ...]
+) -> RolloutError:
+    """Describe a result other than convergence by the services that have it, or from the history if they have moved on."""
+    ended = sorted((one for one in evaluated if one.result is result), key=lambda one: one.problem is None)
+    if not ended:
+        history = client.call(HISTORY, HistoryRequest()).items
+        ours = [one for one in history if one.id in expectation.revisions and one.result != "converged"]
+        hint = "run `stackd history` to see the result of each deployment"
+        error = result_error(result, "; ".join(one.message for one in ours), hint)
+        error.evidence = tuple(task for one in ours for task in one.evidence)
+        return error
+    if result is RolloutResult.SUPERSEDED:
+        message, hint = _describe_superseding_changes(client, ended), "run `stackd events --audit` to see who made the change"
+    else:
+        ended += [one for one in evaluated if one.result in FAILURES and one.result is not result]
+        message, hint = "; ".join(f"{_format_reason(one)}{describe_exit(one.problem)}" for one in ended), _next_step(ended[0])
+    error = result_error(result, message, hint)
+    error.problems = tuple(one.problem for one in ended if one.problem)
+    return error
+
+
+def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> str:
+    events = tuple(client.stream(EVENTS, EventsRequest(limit=AUDIT_EVENT_LIMIT, audit=True)))
+    return "; ".join(f"{_format_reason(one)} {latest_change(one.name, events)}".rstrip() for one in superseded)
+
+
+def _format_reason(verdict: Verdict) -> str:
+    """Return the text that explains a service's rollout result, prefixed with the service name. The prefix is omitted if the
+    text already starts with a task name such as `shop_web.1`.
+    """
+    return verdict.reason if verdict.reason.startswith(f"{verdict.name}.") else f"{verdict.name}: {verdict.reason}".rstrip(": ")
+
+
+def _next_step(verdict: Verdict) -> str:
+    shown = f"run `stackd service ps {verdict.name}` to see the tasks and their errors"
+    return verdict.problem.next if verdict.problem and verdict.problem.next else shown

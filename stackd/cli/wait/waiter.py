@@ -1,0 +1,57 @@
+"""The one loop of all waiting commands. It shows progress, and prints each cause and each log line once (design/039).
+
+What a command waits for is a generator of reports, which returns on success and raises the command's error otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+
+import click
+
+from stackd.api.views import ServiceView
+from stackd.cli.core.errors import RolloutError
+from stackd.cli.wait.causes import CauseReporter, quote_log, restart_phases, startup_phases, without_causes
+from stackd.cli.wait.progress import NullProgress, ProgressDisplay
+from stackd.cli.wait.verdict import Verdict, canary_phases, progress_lines
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The state of a wait: the `lines` and `phases` of a `ProgressDisplay`, and the verdicts whose problems explain them."""
+
+    lines: Mapping[str, str]
+    phases: Mapping[str, str] = field(default_factory=dict)
+    verdicts: Sequence[Verdict] = ()
+
+    @classmethod
+    def of_services(cls, services: Sequence[ServiceView], verdicts: Sequence[Verdict]) -> Report:
+        phases = canary_phases(services) | startup_phases(services) | restart_phases(verdicts)
+        return cls(progress_lines(without_causes(verdicts), services), phases, verdicts)
+
+
+def follow(display: ProgressDisplay, reports: Generator[Report], hint: str) -> None:
+    """Show `reports` until they end, and close the display. `hint` says how to go on after Ctrl-C."""
+    causes = CauseReporter()
+    try:
+        with closing(reports):
+            for report in reports:
+                display.show(report.lines, report.phases)
+                for text in causes.news(report.verdicts):
+                    display.note(text)
+    except RolloutError as error:
+        for text in causes.remaining(error):
+            display.note(text)
+        if isinstance(display, NullProgress):
+            error.message += quote_log(error)
+        else:
+            error.log_quote = quote_log(error)
+        raise
+    except KeyboardInterrupt:
+        display.close()
+        click.echo(f"interrupted: {hint}", err=True)
+        raise
+    finally:
+        display.close()
