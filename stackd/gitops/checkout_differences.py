@@ -22,7 +22,7 @@ from stackd.gitops.stack_needs import StackNeeds
 from stackd.spec.changes import changed_fields
 from stackd.spec.files import PathKind
 from stackd.spec.load import load_stack
-from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.load_context import COMPOSE_FORMAT, SWARM_DIALECT, LoadContext
 from stackd.spec.stack import Mount, MountType, ServiceSpec
 
 
@@ -56,7 +56,7 @@ def _settings(checkout: Path, file: StackFile, needs: StackNeeds) -> Iterator[st
         file.name,
         files,
         {"HOME": os.path.expanduser("~")},
-        env_file_format=COMPOSE_FORMAT,
+        env_file_format=needs.stack.env_file_format if needs.stack.dialect == SWARM_DIALECT else COMPOSE_FORMAT,
         dialect=needs.stack.dialect,
     )
     try:

@@ -66,7 +66,7 @@ def declared_name(text: bytes) -> str | None:
     """Return the top-level `name` of a stack file, "" if it has none, or None if that can't be told without loading the
     file.
     """
-    root = _root(text)
+    root = yaml_root(text)
     if not isinstance(root, nodes.Mapping):
         return None
     name = nodes.plain(root.entries["name"].value) if "name" in root.entries else ""
@@ -75,7 +75,7 @@ def declared_name(text: bytes) -> str | None:
 
 def is_compose_file(text: bytes) -> bool:
     """Return True if `text` is YAML that defines at least one service in the Compose format."""
-    root = _root(text) if b"services" in text else None
+    root = yaml_root(text) if b"services" in text else None
     return isinstance(root, nodes.Mapping) and "services" in root.entries and _has_service(root.entries["services"].value)
 
 
@@ -83,7 +83,7 @@ def belongs_to_another_tool(text: bytes) -> bool:
     """Return True for YAML that a source takes for a broken stack because of its name or its `include`, but that has nothing of
     one, such as a playbook or Jekyll's settings.
     """
-    root = _root(text)
+    root = yaml_root(text)
     if not isinstance(root, nodes.Mapping) or "include" not in root.entries:
         return root is not None and _is_other_yaml(text)
     return not _names_yaml(root.entries["include"].value) and not any(_has_service(one.value) for one in root.entries.values())
@@ -118,7 +118,7 @@ def _is_part_of(path: str, user: str) -> bool:
 
 def _is_other_yaml(text: bytes) -> bool:
     """Return True if `text` is YAML for another tool. A stack file with a typo or a syntax error is not."""
-    root = _root(text)
+    root = yaml_root(text)
     if root is None:
         return bool(_MANIFEST.search(text) or (_TOP_LEVEL_KEY.search(text) and not _STACK_KEY.search(text)))
     if not isinstance(root, nodes.Mapping):
@@ -136,7 +136,8 @@ def _has_service(node: nodes.Node) -> bool:
     return any(isinstance(child, nodes.Mapping) and child.entries.keys() & {"image", "build", "extends"} for child in children)
 
 
-def _root(text: bytes) -> nodes.Node | None:
+def yaml_root(text: bytes) -> nodes.Node | None:
+    """Parse a file, or return None if it is not valid YAML."""
     try:
         return parse(text, "", Problems())
     except SpecErrors:

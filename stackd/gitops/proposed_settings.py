@@ -1,25 +1,24 @@
-"""Generates a `.stackd.yaml` that makes an existing Compose repository deploy as it does with Docker Compose, for `stackd
-import repo`.
-"""
+"""Generates a `.stackd.yaml` that makes an existing repository deploy as it does with Compose or Swarm."""
 
 from __future__ import annotations
 
 import posixpath
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from stackd.base.errors import StackdError
-from stackd.gitops.discovery import StackFile, is_conventional, project_name
+from stackd.gitops.dialects import DialectChoice, choose_dialects
+from stackd.gitops.discovery import SUFFIXES, StackFile, is_conventional, project_name
 from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, is_variant
-from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file
+from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, yaml_root
 from stackd.gitops.patterns import pattern_for
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose_dialect import PROJECT_NAME
-from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
@@ -28,17 +27,30 @@ _PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-
 
 _NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "e2e", "example", "examples", "docs", "node_modules"})
 
+_RULES = {
+    SWARM_DIALECT: DeployRules(dialect=SWARM_DIALECT, env_file_format=DOCKER_FORMAT),
+    COMPOSE_DIALECT: DeployRules(dialect=COMPOSE_DIALECT, env_file_format=COMPOSE_FORMAT),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """The settings for a repository, and the reason for each stack's dialect, by the path of its file."""
+
+    settings: SourceSettings
+    dialects: Mapping[str, DialectChoice]
+
 
 def propose_settings(
     tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]] = lambda _folder: {}
-) -> SourceSettings:
+) -> Proposal:
     """Return the proposed `.stackd.yaml` settings for the repository `tree`. They rely on no defaults, so they also suit an
     existing git source. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
     """
     paths = sorted(tree.paths())
     foreign = [path for path in paths if _is_foreign(tree, path)]
     settings = SourceSettings(
-        top=DeployRules(env_file_format=COMPOSE_FORMAT, dialect=COMPOSE_DIALECT),
+        top=_RULES[COMPOSE_DIALECT],
         skips_errors=True,
         merges_overrides=any(posixpath.splitext(path)[0].endswith("compose.override") for path in paths),
         exclude=tuple(map(pattern_for, (*foreign, *_outranked(set(paths) - set(foreign))))),
@@ -62,12 +74,28 @@ def propose_settings(
     files = tuple(file for file in files if file.path not in {*parts, *examples})
     listed = [file.path for file in files if file.path not in paths or not _counts_everywhere(file.path)]
     skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
-    return replace(
+    settings = replace(
         settings,
         include=tuple(map(pattern_for, listed)),
         exclude=tuple(map(pattern_for, (*skipped, *examples))),
         names=_names(tree, files, variables_in),
     )
+    return _with_dialects(settings, tree, files, second.inputs())
+
+
+def _with_dialects(
+    settings: SourceSettings, tree: SourceTree, files: Sequence[StackFile], inputs: Mapping[str, Iterable[str]]
+) -> Proposal:
+    """Set the dialect of most stacks at the top level, and that of the others by name. `inputs` has the paths read."""
+    texts = {file.path: [_text(tree, path) for path in sorted(inputs[file.path]) if path.endswith(SUFFIXES)] for file in files}
+    dialects = choose_dialects({path: list(filter(None, map(yaml_root, own))) for path, own in texts.items()})
+    usual = max(_RULES, key=[choice.dialect for choice in dialects.values()].count)
+    others = {
+        settings.names.get(file.path) or declared_name(_text(tree, file.path)) or file.name: _RULES[dialect]
+        for file in files
+        if (dialect := dialects[file.path].dialect) != usual
+    }
+    return Proposal(replace(settings, top=_RULES[usual], stacks=others), dialects)
 
 
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
@@ -80,6 +108,7 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
         "include": list(settings.include),
         "exclude": list(settings.exclude),
         "names": dict(settings.names),
+        "stacks": {name: {"dialect": one.dialect, "env_file": one.env_file_format} for name, one in settings.stacks.items()},
     }
     return {key: value for key, value in document.items() if value}
 

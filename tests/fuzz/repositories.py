@@ -101,7 +101,7 @@ def compose_repository(random):
     files = _odd_files(random, _PROJECT, "shop/compose.yaml", _COMPOSE)
     with folder_with({name: text.encode() for name, text in files.items()}) as folder:
         tree = text_tree(files, MountPacker(DigestOnlyStore()))
-        settings = propose_settings(tree, "ops", partial(dotenv_variables, folder))
+        settings = propose_settings(tree, "ops", partial(dotenv_variables, folder)).settings
         found = StackReader({}, settings=settings).read(tree, "ops")
         stacks = with_differences(folder, tree, found.files, needs_of_stacks(found.files, tree, settings, {}))
     list(subnets_for(stacks, "edge"))

@@ -95,7 +95,7 @@ LAYOUTS = {
     ),
     "compose-syntax": Layout(
         {
-            "vault/compose.yaml": stack("env_file: app.env"),
+            "vault/compose.yaml": stack("env_file: app.env, restart: always"),
             "vault/compose.override.yaml": "services: {app: {environment: {MODE: local}}}\n",
             "vault/docker-compose.yml": "services: {old: {image: old}}\n",
             "vault/app.env": 'export URL="postgres://db/app"  # the database\n',

@@ -44,7 +44,7 @@ def test_new_git_source_finds_the_stacks_in_common_repository_layouts_without_se
 @pytest.mark.parametrize("name", LAYOUTS)
 def test_generated_stackd_yaml_makes_new_and_existing_git_sources_find_the_same_stacks(tmp_path, name, new_names):
     layout = create(tmp_path, name)
-    settings = yaml_text(settings_document(propose_settings(TREES["commit"](tmp_path), "repo")))
+    settings = yaml_text(settings_document(propose_settings(TREES["commit"](tmp_path), "repo").settings))
     found = read(tmp_path, {".stackd.yaml": settings}, new_names=new_names)
     assert (found.problems, found.broken, found.stack_names()) == ((), (), set(layout.stacks))
 
@@ -155,3 +155,32 @@ def test_writable_directory_from_git_becomes_a_prefilled_volume_but_a_single_fil
 )
 def test_writable_path_that_cannot_become_a_volume_is_an_error(tmp_path, volumes, code):
     assert [one.code for one in mounts(tmp_path, volumes, {})] == [code]
+
+
+PLACED = stack("deploy: {placement: {constraints: [node.role == manager]}}")
+
+
+@pytest.mark.parametrize(
+    ("files", "dialects"),
+    [
+        ({"a/stack.yml": STACK}, ["swarm"]),
+        ({"a/docker-compose.yml": STACK}, ["swarm"]),
+        ({"a/compose.yaml": STACK}, ["compose"]),
+        ({"a/compose.yaml": stack("deploy: {replicas: 2}")}, ["swarm"]),
+        ({"a/compose.yaml": stack("restart: always", "networks: {default: {driver: overlay}}")}, ["swarm"]),
+        ({"a/compose.yaml": "include: [part.yaml]", "a/part.yaml": PLACED}, ["swarm"]),
+        ({"a.yml": stack("mem_limit: 64m"), "b.yml": STACK}, ["compose", "compose"]),
+        ({"a.yml": PLACED, "b/compose.yaml": STACK, "c.yml": stack("restart: always")}, ["swarm", "swarm", "compose"]),
+        (
+            {"a.yml": f"name: x\n{PLACED}", "b.yml": stack("cpus: 1"), "c.yml": stack("cpus: 1")},
+            ["swarm", "compose", "compose"],
+        ),
+    ],
+)
+def test_proposed_settings_give_each_stack_the_life_cycle_that_it_was_written_for(tmp_path, files, dialects):
+    write(tmp_path, files)
+    settings = propose_settings(TREES["commit"](tmp_path), "repo").settings
+    stacks = read(tmp_path, {".stackd.yaml": yaml_text(settings_document(settings))}).stacks
+    assert [one.dialect for one in stacks] == dialects
+    for one in (one for one in stacks if one.dialect == "swarm"):
+        assert (one.spec.services[0].task.restart.condition, one.env_file_format) == ("any", "docker")

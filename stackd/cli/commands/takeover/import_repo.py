@@ -22,6 +22,7 @@ from stackd.spec.stack import ExternalKind
 from stackd.spec.yaml_writer import yaml_text
 
 if TYPE_CHECKING:
+    from stackd.gitops.dialects import DialectChoice
     from stackd.gitops.stack_needs import SeededVolume, StackNeeds
 
 
@@ -48,7 +49,8 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
     variables_in = cache(partial(dotenv_variables, folder))
     exists = path.exists() or path.is_symlink()
-    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (propose_settings(tree, name, variables_in), ())
+    proposed = propose_settings(tree, name, variables_in)
+    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (proposed.settings, ())
     if problems:
         raise SpecErrors(problems)
     found = StackReader({}, settings=settings).read(tree, name)
@@ -60,7 +62,7 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         )
     stacks = needs_of_stacks(found.files, tree, settings, ignored_variables(folder, tree, found.files))
     stacks = with_differences(folder, tree, found.files, stacks)
-    proposal = settings_document(propose_settings(tree, name, variables_in) if exists else settings)
+    proposal = settings_document(proposed.settings)
     if not exists and not dry_run:
         write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
@@ -76,7 +78,7 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         }
         click.echo(document("RepositoryImport", report))
         return
-    for line in _stack_lines(stacks, skipped):
+    for line in _stack_lines(stacks, proposed.dialects, skipped):
         click.echo(line)
     if not exists and not dry_run:
         click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
@@ -112,7 +114,9 @@ def _record(one: StackNeeds) -> dict[str, object]:
     }
 
 
-def _stack_lines(stacks: Iterable[StackNeeds], skipped: Mapping[str, str]) -> Iterator[str]:
+def _stack_lines(
+    stacks: Iterable[StackNeeds], dialects: Mapping[str, DialectChoice], skipped: Mapping[str, str]
+) -> Iterator[str]:
     for one in stacks:
         lines = [f"  {kind.replace('_', ' ')}: {', '.join(names)}" for kind, names in _needs(one).items() if names]
         lines += [
@@ -120,6 +124,8 @@ def _stack_lines(stacks: Iterable[StackNeeds], skipped: Mapping[str, str]) -> It
         ]
         lines += [f"  differs from the checkout: {difference}" for difference in one.differences]
         yield f"{one.spec.name} ({one.file}){'' if lines else ': ready'}"
+        if choice := dialects.get(one.file):
+            yield f"  {'probably ' if choice.is_guess else ''}written for {choice.dialect.title()}, because {choice.reason}"
         yield from lines
         yield from (f"  {volume.path} is writable, so it becomes the volume {volume.name}" for volume in one.volumes)
     yield from (f"skipped {path}: {reason}" for path, reason in skipped.items())
