@@ -87,13 +87,14 @@ class Startup:
 @dataclass(frozen=True, slots=True)
 class ExitStatus:
     """The result of a finished task. `error` is "" on success, else a message such as `task: non-zero exit (1)`. `oom` is True
-    if the kernel's OOM killer ended the task.
+    if the kernel's OOM killer ended the task, and `is_interrupted` if the host or Docker Engine did.
     """
 
     code: int
     error: str = ""
     oom: bool = False
     at: Instant = Instant(0)
+    is_interrupted: bool = False
 
 
 class TaskExitedError(TaskFault):

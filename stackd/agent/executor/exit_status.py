@@ -19,7 +19,7 @@ CHECK_CHARACTERS = 500
 _REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d{1,2})")
 
 
-def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
+def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "", is_interrupted: bool = False) -> ExitStatus:
     """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`.
 
     `cause` is appended to the message, and makes even exit code 0 a failure. `oom` says that the kernel has killed some process
@@ -29,7 +29,7 @@ def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Ex
     if oom:
         cause = "killed by the kernel: out of memory"
     message = f"task: non-zero exit ({code})" if code else ""
-    return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at)
+    return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at, is_interrupted=is_interrupted)
 
 
 def describe_failed_check(code: int, output: str) -> str:

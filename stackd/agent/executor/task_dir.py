@@ -21,7 +21,7 @@ import msgspec
 
 from stackd.agent.executor.base import ExitStatus
 from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
-from stackd.agent.executor.monitor.identity import process_identity
+from stackd.agent.executor.monitor.identity import boot_id, process_identity
 from stackd.base.records import Pairs, Record, decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
@@ -160,7 +160,11 @@ class TaskDirectory:
         fields = dict(line.partition("=")[::2] for line in text.splitlines())
         try:
             return exit_of(
-                int(fields["code"]), at=Instant(int(fields["at"])), oom=fields["oom"] == "1", cause=fields.get("error", "")
+                int(fields["code"]),
+                at=Instant(int(fields["at"])),
+                oom=fields["oom"] == "1",
+                cause=fields.get("error", ""),
+                is_interrupted=fields.get("interrupted") == "1",
             )
         except (KeyError, ValueError):
             return exit_of(KILLED_CODE, at=Instant(0), cause="the file with the task's exit status is corrupt")
@@ -170,8 +174,16 @@ class TaskDirectory:
         a host crash.
         """
         cause = "the task's monitor process was killed or the host went down"
-        write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
-        return exit_of(KILLED_CODE, at=at, cause=cause)
+        rebooted = self._has_host_rebooted()
+        text = f"code={KILLED_CODE}\noom=0\nat={at}\ninterrupted={rebooted:d}\nerror={cause}\n"
+        write_atomic(self.path / "exit", text.encode())
+        return exit_of(KILLED_CODE, at=at, cause=cause, is_interrupted=rebooted)
+
+    def _has_host_rebooted(self) -> bool:
+        try:
+            return not (self.path / "monitor").read_text().endswith(boot_id())
+        except (OSError, ValueError):
+            return False
 
     def monitor_error(self) -> str:
         """Return the last line that the process supervising the task wrote to its own stderr, or ""."""

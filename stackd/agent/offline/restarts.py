@@ -52,7 +52,8 @@ class OfflineRestarts:
             policy = runner.spec.restart
             if not (0 <= now - runner.status.at < policy.delay_ns or self.obstacle(runner)):
                 log.warning("restarting a task without a leader: task=%s error=%s", runner.assignment.name, runner.status.error)
-                self._attempts[runner.assignment.id] = counted_restarts(policy, (*self._used(runner), now), now)
+                if not runner.status.is_interrupted:
+                    self._attempts[runner.assignment.id] = counted_restarts(policy, (*self._used(runner), now), now)
                 self._tasks.restart(runner)
 
     def _used(self, runner: TaskRunner) -> tuple[Instant, ...]:

@@ -143,7 +143,13 @@ class TaskOperations:
         if self._task.assignment.desired > TaskState.COMPLETE:
             self._task.transition(TaskState.SHUTDOWN, "shutdown", exit_code=exit_code)
         else:
-            self._task.transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
+            self._task.transition(
+                TaskState.FAILED,
+                "shutdown",
+                error="stopped because the host shut down",
+                exit_code=exit_code,
+                is_interrupted=True,
+            )
 
     async def stop_without_network(self) -> None:
         """Stop the task because the task whose network namespace it shares is ending.
@@ -165,7 +171,15 @@ class TaskOperations:
         lines = await self._observer.last_lines() if has_failed or not self._task.is_job else ()  # only a job is meant to exit
         if ended.oom and not self._task.status.oom_kills:
             self._count_oom_kills(1)
-        self._task.transition(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
+        self._task.transition(
+            state,
+            "finished",
+            error=ended.error,
+            exit_code=ended.code,
+            handle=handle,
+            last_lines=lines,
+            is_interrupted=ended.is_interrupted,
+        )
 
     def _report_checking(self, interval: Duration) -> None:
         self._task.amend(msgspec.structs.replace(self._task.status, check_interval_ns=interval))

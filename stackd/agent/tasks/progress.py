@@ -67,7 +67,7 @@ class TaskProgress:
     def set_message(self, message: str, *, handle: TaskHandle | None = None) -> None:
         """Update the status message without changing the task's state."""
         if message != self.status.message or self.status.error:
-            self._save_and_report(self.status.state, message, "", self.status.exit_code, handle)
+            self._save_and_report(self._next_status(self.status.state, message, self.status.exit_code, handle))
 
     def transition(
         self,
@@ -78,13 +78,17 @@ class TaskProgress:
         exit_code: int | None = None,
         handle: TaskHandle | None = None,
         last_lines: tuple[str, ...] = (),
+        is_interrupted: bool = False,
     ) -> None:
         """Advance the task to a later state."""
         if not is_valid_transition(self.status.state, state):
             raise AssertionError(
                 f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
             )
-        self._save_and_report(state, message, error, exit_code, handle, last_lines)
+        status = self._next_status(state, message, exit_code, handle)
+        self._save_and_report(
+            msgspec.structs.replace(status, error=error, last_lines=last_lines, is_interrupted=is_interrupted)
+        )
 
     def forget(self) -> None:
         """Delete the task's saved state. Raises OSError."""
@@ -96,45 +100,37 @@ class TaskProgress:
         except OSError as exc:
             raise TaskFault("agent.state.unwritable", f"cannot remove the task's state: {exc}", retry=Retry.LATER) from exc
 
-    def _save_and_report(
-        self,
-        state: TaskState,
-        message: str,
-        error: str,
-        exit_code: int | None,
-        handle: TaskHandle | None,
-        last_lines: tuple[str, ...] = (),
-    ) -> None:
-        """Save a new status to disk, then report it to the manager.
-
-        A terminal status is reported even if the disk is full. If the task has run, its old file stays, and a restarted agent
-        looks the task up on the host. Otherwise the file is deleted, so that a restarted agent doesn't start the task.
-        """
+    def _next_status(self, state: TaskState, message: str, exit_code: int | None, handle: TaskHandle | None) -> TaskStatus:
         before = self.status
-        status = TaskStatus(
+        return TaskStatus(
             id=before.id,
             state=state,
             at=self._clock.now(),
             message=message,
-            error=error,
             exit_code=exit_code,
             container_id=handle.container_id if handle and handle.container_id else before.container_id,
             pid=0 if is_terminal(state) else handle.pid if handle and handle.pid else before.pid,
             running_at=before.running_at,
             ports=before.ports,
-            last_lines=last_lines,
             oom_kills=before.oom_kills,
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )
+
+    def _save_and_report(self, status: TaskStatus) -> None:
+        """Save a new status to disk, then report it to the manager.
+
+        A terminal status is reported even if the disk is full. If the task has run, its old file stays, and a restarted agent
+        looks the task up on the host. Otherwise the file is deleted, so that a restarted agent doesn't start the task.
+        """
         task = msgspec.structs.replace(self._task, status=status)
         try:
             self._store.save(task)
         except OSError as exc:
-            if not is_terminal(state):
+            if not is_terminal(status.state):
                 raise TaskFault("agent.state.unwritable", f"cannot write the task's state: {exc}", retry=Retry.LATER) from exc
-            if before.state < TaskState.RUNNING and exit_code is None:
+            if self.status.state < TaskState.RUNNING and status.exit_code is None:
                 self._drop_file()
         self._task = task
         self._report(status)

@@ -52,7 +52,7 @@ def find_witness(view: View, tasks: Iterable[Task]) -> Witness | None:
 def _symptom(task: Task, status: TaskStatus) -> Symptom | None:
     match status.state:
         case TaskState.FAILED | TaskState.REJECTED:
-            return Symptom.FAILED
+            return Symptom.FAILED if status.has_failed else Symptom.STOPPED
         case TaskState.STARTING | TaskState.RUNNING if status.failed_check:
             return Symptom.FAILING_CHECK
         case TaskState.STARTING if status.pid:

@@ -102,4 +102,4 @@ def _is_rejected(status: TaskStatus) -> bool:
     A program that ran and exited, or never became healthy, has an exit code and does not count.
     """
     never_ran = not status.running_at and status.exit_code is None
-    return status.state is TaskState.REJECTED or (status.state is TaskState.FAILED and never_ran)
+    return status.state is TaskState.REJECTED or (status.has_failed and never_ran)

@@ -13,17 +13,16 @@ from stackd.engine.state.view import View
 
 def failure_count(view: View, service: Service, task: Task) -> int:
     """Return the number of failed tasks of the service's current spec in the slot, including `task`."""
-    has_failed = view.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED)
-    return task.failures + has_failed if task.spec == service.spec else 0
+    return task.failures + view.status_of(task.id).has_failed if task.spec == service.spec else 0
 
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
     """Return the restart timestamps, including now, that count toward `max_attempts` for the replacement of `task`. A spec
-    change resets them, and planned work adds none.
+    change resets them, and neither planned work nor a host's shutdown adds one.
     """
     if task.spec != service.spec:
         return ()
-    if task.is_displaced:
+    if task.is_displaced or view.status_of(task.id).is_interrupted:
         return task.restarts
     return counted_restarts(restart_policy_of(view, task), (*task.restarts, view.now), view.now)
 

@@ -15,7 +15,6 @@ from stackd.base.time import Instant
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.tables import Index
-from stackd.engine.state.task_state import TaskState
 
 
 class Failure(NamedTuple):
@@ -30,8 +29,7 @@ def failure_of(task: Task | None, status: TaskStatus | None) -> Failure | None:
     """Return the task's Failure record if it failed or was rejected, otherwise None."""
     if task is None or status is None or not task.node_id:
         return None
-    failed = status.state in (TaskState.FAILED, TaskState.REJECTED)
-    return Failure(task.spec, task.node_id, status.at) if failed else None
+    return Failure(task.spec, task.node_id, status.at) if status.has_failed else None
 
 
 class Failures:

@@ -25,7 +25,9 @@ def allows_restart(policy: RestartPolicy, ended: TaskStatus, restarts: tuple[Ins
         return policy.fails_over and ended.state not in SELF_TERMINATED
     if policy.condition is RestartCondition.ON_FAILURE and ended.state is TaskState.COMPLETE:
         return False
-    return policy.max_attempts == 0 or len(counted_restarts(policy, restarts, ended.at)) < policy.max_attempts
+    if ended.is_interrupted or policy.max_attempts == 0:
+        return True
+    return len(counted_restarts(policy, restarts, ended.at)) < policy.max_attempts
 
 
 def counted_restarts(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:

@@ -114,6 +114,15 @@ class TaskStatus(Record, tag="task-status"):
     """The first interval of the health check that the node runs, which may be the image's, or 0."""
     checked_since: Annotated[Instant, since(7)] = Instant(0)
     """The time at which its program had started, and only the health check was left to pass."""
+    is_interrupted: Annotated[bool, since(8)] = False
+    """True if the task is FAILED only because its host or Docker Engine has stopped it."""
+    lacks_image: Annotated[bool, since(8)] = False
+    """True while its node retries a failed pull, and if the task was stopped meanwhile."""
+
+    @property
+    def has_failed(self) -> bool:
+        """Return True if the task has ended with an error that counts against its service."""
+        return self.state in (TaskState.FAILED, TaskState.REJECTED) and not self.is_interrupted
 
     @property
     def is_ready(self) -> bool:

@@ -46,7 +46,7 @@ def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Do
             waiting = asyncio.ensure_future(task.wait())
             await asyncio.to_thread(bench.dockerd.docker, "kill", "--signal", "TERM", handle.container_id)
             ended = await waiting
-            assert (ended.code, ended.error) == (0, "stopped by Docker Engine or the host")
+            assert (ended.code, ended.error, ended.is_interrupted) == (0, "stopped by Docker Engine or the host", True)
 
     run(scenario)
 

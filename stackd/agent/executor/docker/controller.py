@@ -613,7 +613,7 @@ class DockerController:
         return await self._judge(exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._stop_reason), watched)
 
     async def _judge(self, ended: ExitStatus, watched: WatchedContainer) -> ExitStatus:
-        """Turn a successful exit into a failure if something other than stackd has stopped the container."""
-        if ended.error or self._is_stopping or not await self._container.was_told_to_stop(watched):
+        """Turn an exit into an interruption if something other than stackd has stopped the container."""
+        if ended.oom or self._is_stopping or not await self._container.was_told_to_stop(watched):
             return ended
-        return exit_of(ended.code, at=ended.at, cause="stopped by Docker Engine or the host")
+        return exit_of(ended.code, at=ended.at, cause="stopped by Docker Engine or the host", is_interrupted=True)

@@ -10,4 +10,8 @@ def process_identity(pid: int) -> str:
     fields = read(f"/proc/{pid}/stat").rpartition(")")[2].split()
     if fields[0] in "ZX":
         raise ProcessLookupError(f"process {pid} has ended")
-    return f"{pid} {fields[19]} {read('/proc/sys/kernel/random/boot_id').strip()}"
+    return f"{pid} {fields[19]} {boot_id()}"
+
+
+def boot_id() -> str:
+    return read("/proc/sys/kernel/random/boot_id").strip()

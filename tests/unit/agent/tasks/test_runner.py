@@ -395,6 +395,7 @@ def test_task_that_is_stopped_for_a_host_shutdown_has_failed() -> None:
             bench.runner.stop_for_host()
             await bench.reach(TaskState.FAILED)
             assert bench.runner.status.error == "stopped because the host shut down"
+            assert bench.runner.status.is_interrupted
 
     scenario(main)
 

@@ -33,5 +33,7 @@ def was_stopped_unobserved(container: ContainerInfo, history: EngineHistory, boo
     own = [event for event in history.events if event.container_id == container.id]
     if any(event.action == "die" for event in own):
         return any(event.signal == stop_signal(container.stop_signal) for event in own)
+    if any(event.action == "start" for event in own):
+        return False  # the same dockerd has started it, and has yet to report its exit
     has_restarted = len(history.events) < HISTORY_EVENTS and not history.has_live_restore
     return has_restarted or container.finished_at < booted_at
