@@ -35,7 +35,7 @@ from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, repli
 from stackd.engine.orchestrate.lifecycle import advance_slot
 from stackd.engine.outcome.deadlines import extend_deadlines
 from stackd.engine.outcome.revision_results import finish_revisions
-from stackd.engine.outcome.revisions import trim_revisions
+from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
@@ -129,7 +129,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
         run_stage("volumes", partial(delete_discarded_volumes, draft))
-        run_stage("content", partial(reaper.collect_content, draft))
+        run_stage("content", lambda: reaper.collect_content(draft, needed_revisions(draft)))
         if any(not row.manifests for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at):
             run_stage("revisions", partial(finish_revisions, draft, dirty))  # losing its definitions may end a revision
         run_stage("history", partial(trim_revisions, draft))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 
 from stackd.base.ids import ManifestDigest
@@ -39,6 +40,10 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
     doesn't.
     """
     own = [row for row in view.revisions.values() if row.source == source and (not stack or can_restore(view, row, stack))]
+    return _last_good_of(view, own)
+
+
+def _last_good_of(view: View, own: list[Revision]) -> Revision | None:
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
     same = [row for row in own if latest is not None and row.label == latest.label]
     first = min((row.created_at for row in same), default=0)
@@ -116,15 +121,33 @@ def _definition_in(view: View, revision: Revision, service: str) -> ServiceManif
     return next((one for stack, one in candidates if f"{stack.name}_{one.name}" == service), None)
 
 
+def needed_revisions(view: View) -> set[str]:
+    """Return the IDs of the revisions that keep their definitions at any age: those that run, and the rollback targets, of each
+    source and of each manually deployed stack.
+    """
+    histories: dict[tuple[str, str], list[Revision]] = defaultdict(list)
+    for row in sorted(view.revisions.values(), key=lambda row: (row.created_at, row.id)):
+        if row.source in view.sources:
+            histories[row.source, ""].append(row)
+        elif not row.source:
+            for stack in filter(view.stacks.__contains__, row.stacks):
+                histories["", stack].append(row)
+    needed = revisions_in_promotion(view)
+    for history in histories.values():
+        worked = [row for row in history[:-1] if row.state is RevisionState.CONVERGED]
+        needed.update(row.id for row in (history[-1], *worked[-2:], _last_good_of(view, history)) if row is not None)
+    return needed
+
+
 def trim_revisions(draft: Draft) -> None:
     """Shorten the deployment history to REVISIONS_KEPT records by deleting the oldest finished ones that no stack
-    references.
+    references, and whose definitions have expired.
     """
     surplus = len(draft.revisions) - REVISIONS_KEPT
     if surplus <= 0:
         return
-    named = {stack.revision for stack in draft.stacks.values()} | revisions_in_promotion(draft)
-    over = [row for row in draft.revisions.values() if row.finished_at and row.id not in named]
+    named = {stack.revision for stack in draft.stacks.values()} | needed_revisions(draft)
+    over = [row for row in draft.revisions.values() if row.finished_at and not row.manifests and row.id not in named]
     over.sort(key=lambda row: (row.created_at, row.id))
     for row in over[:surplus]:
         draft.delete(Revision, row.id)

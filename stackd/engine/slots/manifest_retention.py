@@ -5,7 +5,7 @@ Secrets stay encrypted. A replaced secret is deleted for good once no retained d
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from itertools import filterfalse
 
 import msgspec
@@ -15,7 +15,6 @@ from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.promotion import revisions_in_promotion
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -36,17 +35,18 @@ SPEC_BYTES = 1024
 """Estimated size of one task spec or stack definition, in bytes. Used to limit the data retained for past deployments."""
 
 
-def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> set[SpecDigest]:
+def retain_manifests(draft: Draft, needed: Set[str], specs: set[SpecDigest], blobs: set[BlobDigest]) -> set[SpecDigest]:
     """Protect the task specs and config or secret data of recent deployments from garbage collection by adding their digests to
     `specs` and `blobs`. Delete the stack definitions of older deployments, and return the task specs that only they used.
+
+    The revisions in `needed` are exempt from all limits.
     """
     kept: set[ManifestDigest] = set()
     expired: set[SpecDigest] = set()
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
     files = _files_of(draft, specs)
     revisions = [row for row in draft.revisions.values() if row.manifests]
-    promoted = revisions_in_promotion(draft)
-    revisions.sort(key=lambda row: (row.id in promoted, row.created_at, row.id), reverse=True)
+    revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
     for number, revision in enumerate(revisions):
         new = list(filter(None, map(draft.manifests.get, filterfalse(kept.__contains__, revision.manifests))))
         more_specs = {one.spec for row in new for one in row.stack.services} - specs
@@ -54,7 +54,7 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
         left -= SPEC_BYTES * (len(new) + len(more_specs)) + sum(_size(draft, digest) for digest in more_blobs)
         more_files = {name: size for name, size in _files_of(draft, more_specs).items() if name not in files}
         left_on_disk -= sum(more_files.values())
-        if number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0:
+        if revision.id not in needed and (number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0):
             left = -1  # drop all older revisions too, so that the history has no gaps
             draft.put(msgspec.structs.replace(revision, manifests=()))
             _judge_again(draft, revision)

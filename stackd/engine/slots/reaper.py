@@ -6,7 +6,7 @@ The newest task of a replica slot is always kept, so that a permanently failed r
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 
 import msgspec
 
@@ -116,7 +116,7 @@ def _history_limit(view: View, service: Service) -> int:
     return attempts + 1 if attempts else max(limit, 1)
 
 
-def collect_content(draft: Draft) -> None:
+def collect_content(draft: Draft, needed_revisions: Set[str]) -> None:
     """Garbage-collect the task specs and the config or secret data (blobs) that are no longer referenced, except those uploaded
     recently for a deployment that has yet to happen.
 
@@ -134,7 +134,7 @@ def collect_content(draft: Draft) -> None:
         specs.add(service.submitted.spec)
     blobs: set[BlobDigest] = {row.digest for row in draft.configs.values()}
     blobs.update(row.digest for row in draft.secrets.values())
-    expired = retain_manifests(draft, specs, blobs)
+    expired = retain_manifests(draft, needed_revisions, specs, blobs)
     young = draft.now - STAGED_CONTENT_TTL
     spared: list[Instant] = []
     for row in list(draft.specs.values()):

@@ -496,10 +496,10 @@ def test_specs_of_a_removed_stack_are_garbage_collected_when_its_deployments_exp
     assert len(cluster.view.specs) == 0
 
 
-def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_previous_specs_are_kept_for_rollback_regardless_of_age(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
-    for image in ("v1", "v2", "v3"):
+    for image in ("v0", "v1", "v2", "v3"):
         cluster.run(a_spec(image))
         cluster.settle()
         cluster.round(after_ns=20 * MINUTE)
@@ -510,7 +510,7 @@ def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytes
     cluster.submit(RemoveStack(name="other", principal=TEST_USER))
     cluster.rounds(20, after_ns=MINUTE)
     kept = {row.spec.container.image for row in cluster.view.specs.values()}
-    assert kept == {"v2", "v3"}
+    assert kept == {"v1", "v2", "v3"}
 
 
 def test_uploaded_data_that_is_never_deployed_is_garbage_collected() -> None:

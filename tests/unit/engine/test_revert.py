@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SourceKind
@@ -14,8 +16,8 @@ from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, se
 from tests.unit.engine.test_moved_sources import INFRA
 
 
-def a_cluster_with_source(**fields: Any) -> ToyCluster:
-    cluster = ToyCluster()
+def a_cluster_with_source(level: int = FEATURE_LEVEL, **fields: Any) -> ToyCluster:
+    cluster = ToyCluster(level=level)
     source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", reverts=True, **fields)
     cluster.submit(PutSource(source=source, principal=TEST_USER))
     return cluster
@@ -121,3 +123,19 @@ def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
     assert cluster.images() == ["v1", "v1"]
     assert [task.iteration for task in cluster.tasks("shop_migrate")] == [1, 2]
     assert results(cluster)[-1][1] == "converged"
+
+
+@pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
+@pytest.mark.parametrize("origin", [{}, {"source": "infra", "principal": INFRA}], ids=["apply", "git"])
+def test_deployments_of_other_stacks_do_not_evict_the_revert_target(monkeypatch, origin, level) -> None:
+    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+    monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 3)
+    cluster = a_cluster_with_source(level)
+    cluster.deploy(("web", a_spec("v1"), settings(1)), label="good", **origin)
+    cluster.settle()
+    for number in range(5):
+        cluster.deploy(("web", a_spec(f"b{number}"), settings(0)), stack="blog", label=f"b{number}")
+        cluster.settle()
+    cluster.deploy(("web", a_spec(BAD), settings(1)), label="bad", reverts=True, **origin)
+    cluster.until(lambda: results(cluster)[-1] == ("good", "converged", "bad"))
+    assert cluster.images() == ["v1"]
