@@ -45,6 +45,7 @@ from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.rehearsal.runner import RehearsalRunner
+from stackd.manager.sources.cluster_file.drift import drift_watch
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
 from stackd.manager.sources.promotion_watch import PromotionWatch
@@ -135,6 +136,7 @@ class Manager:
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
             clock_watch(writer, clock),
+            drift_watch(writer, key),
             sender.controller,
             *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
             PromotionWatch(writer, clock).controller,

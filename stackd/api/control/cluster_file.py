@@ -6,9 +6,10 @@ import enum
 
 from stackd.api.control.plans import PLAN_SECONDS, CommandPlan
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
-from stackd.api.views import View, WarningView
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER
+from stackd.api.views import EntryPlanView, View, WarningView
 from stackd.base.records import Pairs
-from stackd.engine.state.values import Role
+from stackd.engine.state.values import Role, UserRole
 
 
 class RecoveryKeyRequest(Message, frozen=True, kw_only=True):
@@ -45,6 +46,28 @@ class PlanLabelsRequest(Message, frozen=True, kw_only=True):
     labels: Pairs = ()
     labels_removed: tuple[str, ...] = ()
     entry: str = ""
+
+
+class DriftView(Message, frozen=True, kw_only=True):
+    """The `entries` that differ from the cluster file of `source`, each with a digest that changes when its value does."""
+
+    source: str = ""
+    entries: Pairs = ()
+    hint: str = ""
+
+
+class UndoPlan(Message, frozen=True, kw_only=True):
+    """What applying the whole cluster file would change, and what it would take away."""
+
+    entries: tuple[EntryPlanView, ...]
+    losses: tuple[str, ...]
+    digest: str
+
+
+class UndoDriftRequest(Message, frozen=True, kw_only=True):
+    """Request to apply the whole cluster file, if that still has the effect of the plan with the digest `plan`."""
+
+    plan: str
 
 
 class GapKind(enum.StrEnum):
@@ -109,6 +132,9 @@ SET_RECOVERY_KEY = Unary("Control.SetRecoveryKey", RecoveryKeyRequest, Empty)
 EXPORT_CLUSTER = Unary("Control.ExportCluster", ExportRequest, ExportedFiles)
 BIND_NODE = Unary("Control.BindNode", BindNodeRequest, Empty)
 PLAN_LABELS = Unary("Control.PlanLabels", PlanLabelsRequest, CommandPlan)
+DRIFT = Unary("Control.Drift", Empty, DriftView, needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER)
+PLAN_UNDO_DRIFT = Unary("Control.PlanUndoDrift", Empty, UndoPlan, timeout_seconds=PLAN_SECONDS)
+UNDO_DRIFT = Unary("Control.UndoDrift", UndoDriftRequest, Empty, timeout_seconds=PLAN_SECONDS)
 PLAN_REBUILD = Unary("Control.PlanRebuild", Empty, RebuildPlanView, timeout_seconds=PLAN_SECONDS)
 REBUILD_PROGRESS = Unary("Control.RebuildProgress", Empty, RebuildProgressView)
 

@@ -45,9 +45,9 @@ class Connect(Protocol):
 
 def connect(*hosts: str, material: TlsMaterial | None = None, timeout_seconds: float | None = None) -> Daemon:
     """Create a daemon client. gRPC is imported here rather than at startup."""
-    from stackd.api.transport.client import Client
+    from stackd.cli.core.drift import DriftReportingClient
 
-    return Client(*hosts, material=material, timeout_seconds=timeout_seconds)
+    return DriftReportingClient(*hosts, material=material, timeout_seconds=timeout_seconds)
 
 
 def _now() -> Instant:

@@ -6,6 +6,7 @@ unknown entries in them are ignored.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
@@ -32,6 +33,8 @@ from stackd.engine.admit.commands.cluster_file import (
     bind_node,
     configure_cluster,
     record_cluster_changes,
+    report_agreement,
+    undo_drift,
 )
 from stackd.engine.admit.commands.content_updates import update_file
 from stackd.engine.admit.commands.data_reports import admit_data_report
@@ -78,7 +81,7 @@ from stackd.engine.admit.data_inputs import (
     ReportMissingVolume,
     ReportSurvey,
 )
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
@@ -206,15 +209,15 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
 
 def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployRevision, changes: ClusterChanges) -> Applied:
     """Apply a commit's cluster file and then its stacks, which have only the rights of their source."""
-
-    def apply(command: Input) -> Applied:
-        validate(draft, command)
-        return audited(draft, command, lambda: _apply(draft, dirty, command))
-
-    configure_cluster(draft, dirty, given, changes, apply)
+    configure_cluster(draft, dirty, given, changes, partial(_apply_as_admin, draft, dirty))
     given = without_unchanged_stacks(draft, given)
     validate(draft, given)
     return record_cluster_changes(draft, changes, audited(draft, given, lambda: _dispatch(draft, dirty, given)))
+
+
+def _apply_as_admin(draft: Draft, dirty: Dirty, command: Input) -> Applied:
+    validate(draft, command)
+    return audited(draft, command, lambda: _apply(draft, dirty, command))
 
 
 def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
@@ -333,6 +336,10 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return admit_declared_node(draft, dirty, given) if given.entry else admit_node(draft, given)
         case BindNode():
             return bind_node(draft, dirty, given)
+        case UndoDrift():
+            return undo_drift(draft, dirty, given, partial(_apply_as_admin, draft, dirty))
+        case ReportAgreement():
+            return report_agreement(draft, given)
         case AddRecoveryKey():
             return add_recovery_key(draft, given)
         case UpdateNode():

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs, Record
-from stackd.engine.state.declaration import DeclaredNode
+from stackd.engine.state.declaration import DeclaredEntry, DeclaredNode
 from stackd.engine.state.values import Change, FileKey, Principal
 
 
@@ -17,6 +17,8 @@ class ClusterChanges(Record):
     - `owned`: the paths of all entries.
     - `base`: their fingerprints when the commands were chosen.
     - `history`: the changes to list in the revision.
+    - `entries`: the digests to compare the next commit with.
+    - `differing`: the entries that keep a change made by a command. `kept_labels` has the labels of the nodes among them.
     """
 
     commands: tuple[tuple[str, Record], ...]
@@ -24,6 +26,24 @@ class ClusterChanges(Record):
     owned: tuple[str, ...]
     base: Pairs
     history: tuple[Change, ...] = ()
+    entries: tuple[DeclaredEntry, ...] = ()
+    differing: tuple[str, ...] = ()
+    kept_labels: tuple[tuple[str, Pairs], ...] = ()
+
+
+class UndoDrift(Record):
+    """Command to apply the whole cluster file of the deployed `commit`, which undoes what commands have changed."""
+
+    commit: str
+    changes: ClusterChanges
+    principal: Principal
+
+
+class ReportAgreement(Record):
+    """Report that the stored values with these `fingerprints` are those that the cluster file's `entries` declare."""
+
+    entries: tuple[DeclaredEntry, ...]
+    fingerprints: Pairs
 
 
 class BindNode(Record):

@@ -22,7 +22,7 @@ from stackd.engine.admit.data_inputs import (
     ReportMissingVolume,
     ReportSurvey,
 )
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
@@ -783,6 +783,8 @@ Input = (
     | AddFileKey
     | AddRecoveryKey
     | BindNode
+    | UndoDrift
+    | ReportAgreement
     | ChangeEnvironmentKey
     | SetLogin
     | SetImages
@@ -820,6 +822,7 @@ OBSERVATIONS = (
     ReportSource,
     ReportNotifications,
     ReportTagLookups,
+    ReportAgreement,
     Wake,
     FullPass,
     RaiseLevel,

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from stackd.base.ids import NodeId
+from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.engine.state.values import FileKey, Role
 
@@ -20,13 +23,24 @@ class DeclaredNode(Record):
     node_id: NodeId = NodeId("")
 
 
-class Declaration(Record):
-    """The cluster file as it was last applied.
+class DeclaredEntry(Record):
+    """Keyed digests of an entry: of each key as it was `written`, and of the `parts` of its normalized value."""
 
-    `owned` has the path of each entry, with a fingerprint of what was then stored for it. `recovery_keys` decrypt the file's
-    secrets, and no stack's. The last one is current.
+    path: str
+    written: Pairs = ()
+    parts: Pairs = ()
+
+
+class Declaration(Record):
+    """The cluster file of the deployed `commit`.
+
+    - `owned`: the path of each entry, with a fingerprint of a stored value that agrees with it, or "" if none is known.
+    - `recovery_keys` decrypt the file's secrets, and no stack's. The last one is current.
+    - `entries`: what the next commit is compared with.
     """
 
     owned: Pairs = ()
     nodes: tuple[DeclaredNode, ...] = ()
     recovery_keys: tuple[FileKey, ...] = ()
+    entries: Annotated[tuple[DeclaredEntry, ...], since(8)] = ()
+    commit: Annotated[str, since(8)] = ""

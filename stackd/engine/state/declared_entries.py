@@ -12,9 +12,8 @@ from stackd.base.ids import NodeId
 from stackd.base.records import Pairs, encode
 from stackd.engine.state.declaration import Declaration, DeclaredNode
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SourceKind
+from stackd.engine.state.values import PrincipalKind, SourceKind
 from stackd.engine.state.view import View
-from stackd.spec.cluster_file.keys import split_path
 
 
 def declaration(view: View) -> Declaration:
@@ -73,15 +72,19 @@ def fingerprints(view: View, paths: Iterable[str]) -> Pairs:
 
 
 def drifted_entries(view: View) -> list[str]:
-    """Return the paths of the declared entries that a command has changed."""
-    owned = dict(declaration(view).owned)
-    return [path for path, digest in fingerprints(view, owned) if digest != owned[path]]
+    """Return the paths of the declared entries that a command has changed or removed."""
+    if not (owned := dict(declaration(view).owned)):
+        return []
+    stored = stored_entries(view)
+    return [path for path, digest in fingerprints(view, owned) if digest != owned[path] or path not in stored]
 
 
-def revoked_users(view: View) -> set[str]:
-    """Return the declared users that a command has removed. The file doesn't add them again."""
-    paths = (split_path(path) for path, _ in declaration(view).owned)
-    return {name for section, name in paths if section == "users" and name not in view.users}
+def declared_commit(view: View, source: str) -> str:
+    """Return the commit whose cluster file was applied last, or "". Below feature level 8, only the history tells."""
+    if not (declared := declaration(view)).owned:
+        return ""
+    own = (row for row in view.revisions.values() if row.source == source and row.principal.kind is PrincipalKind.SOURCE)
+    return declared.commit or max(((row.created_at, row.label) for row in own if not row.back_from), default=(0, ""))[1]
 
 
 def unbound_nodes(view: View) -> list[DeclaredNode]:

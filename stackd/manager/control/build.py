@@ -42,6 +42,7 @@ from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.rehearsal.handlers import RehearsalHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.drift_handlers import DriftHandlers
 from stackd.manager.sources.handlers import SourceHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.planner import SourcePlanner
@@ -112,6 +113,7 @@ class Control(DaemonHandlers):
             SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.approve_as_planned),
             plans,
             ActionHandlers(writer, plans, planner, sources, revisions),
+            DriftHandlers(writer, sealer, planner, off_loop),
             RebuildHandlers(writer, sealer, planner, off_loop),
             CommitHandlers(writer, planner),
             RegistryHandlers(view, execute, sealer),

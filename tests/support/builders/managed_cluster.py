@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from stackd.api.control.cluster_file import ExportRequest, RecoveryKeyRequest
+from stackd.api.control.cluster_file import ExportRequest, RecoveryKeyRequest, UndoDriftRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.engine.admit.inputs import ApproveSource
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.cluster_file import with_cluster_file
 from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.handlers import RebuildHandlers
+from stackd.manager.sources.drift_handlers import DriftHandlers
 from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.security import age
 from stackd.security.sops.file import encrypt
@@ -31,6 +32,7 @@ class ManagedCluster(PlannedSource):
     def __init__(self, manager):
         super().__init__(manager, "cluster")
         self.handlers = RebuildHandlers(manager.writer, manager.key, self.planner, at_once)
+        self.drift = DriftHandlers(manager.writer, manager.key, self.planner, at_once)
 
     @property
     def view(self):
@@ -44,6 +46,12 @@ class ManagedCluster(PlannedSource):
 
     async def run(self, command, **fields):
         await self.manager.writer.execute(command(principal=ADMIN.principal, **fields))
+
+    async def undo_drift(self):
+        """Apply the whole file as an admin, and return the paths of the entries that this was said to change."""
+        plan = await self.drift.plan_undo(Empty(), ADMIN)
+        await self.drift.undo(UndoDriftRequest(plan=plan.digest), ADMIN)
+        return {one.path for one in plan.entries}
 
     async def export(self):
         files = (await self.handlers.export_cluster(ExportRequest(), ADMIN)).files

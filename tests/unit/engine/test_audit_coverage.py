@@ -15,7 +15,18 @@ from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Source, SpecRow
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.values import BackupTarget, FileKey, Owner, PushedImage, Role, SealedLogin, SourceKind, UserRole
+from stackd.engine.state.values import (
+    BackupTarget,
+    Change,
+    ChangeAction,
+    FileKey,
+    Owner,
+    PushedImage,
+    Role,
+    SealedLogin,
+    SourceKind,
+    UserRole,
+)
 from stackd.spec.digest import spec_digest
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
@@ -59,6 +70,11 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     source = Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True, manages_cluster=True)
     yield inputs.PutSource, {"source": source}
     yield inputs.BindNode, {"id": "node1", "name": "east"}
+    history = (Change(service="users.ann", action=ChangeAction.UPDATE),)
+    yield (
+        inputs.UndoDrift,
+        {"commit": "", "changes": inputs.ClusterChanges(commands=(), nodes=(), owned=(), base=(), history=history)},
+    )
     yield inputs.AddRecoveryKey, {"key": FileKey(recipient="age3", sealed=b"k", created_at=START)}
     yield inputs.ApproveSource, {"name": "main", "commit": "abc"}
     yield inputs.SuspendSource, {"name": "main"}

@@ -16,6 +16,8 @@ from stackd.api.views import BackupView, NameView, NewerImageView, SourceView, S
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration, Instant
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_status
+from stackd.cli.commands.sources.undo_drift import undo_drift
+from stackd.cli.core.confirm import yes_option
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
 from stackd.cli.core.width import wrap
@@ -98,6 +100,7 @@ def _status_of_stack(whole: StatusView, target: Target) -> StatusView:
 )
 @click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
 @click.option("--commit", metavar="SHA", help="With --wait, report the result of this commit instead of the newest one.")
+@yes_option
 @timeout_option
 @output_option("table", "json")
 @host_option
@@ -110,11 +113,15 @@ def sync(
     abandoned: tuple[str, ...],
     wait: bool,
     commit: str | None,
+    yes: bool,
     timeout: Duration,
 ) -> None:
     """Sync sources now instead of at the next poll.
 
     SOURCE is a name from `stackd status`. Without it, all sources are synced.
+
+    If an admin names the source of the cluster file, and neither waits nor approves anything, the changes by hand to what that
+    file declares are listed and undone.
 
     With --commit, the command also waits for a promotion. A commit that was skipped or superseded succeeds only if a later one
     that still has its changes converges.
@@ -138,6 +145,8 @@ def sync(
                     hint_with(source, [owner]) if owner else f"{target.stack} has no source; run `stackd apply -f FILE`"
                 )
             raise
+        if source and not wait and request == SyncRequest(source=source):
+            found = undo_drift(daemon, invocation, source, found, yes=yes)
         synced = {one.name: one.seen for one in found.sources}
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)

@@ -13,12 +13,19 @@ from stackd.engine.admit.commands.changes import CHANGES_KEPT
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.membership import admit_node, update_node
 from stackd.engine.admit.commands.sources import check_source_may_deploy
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.inputs import AdmitNode, Applied, DeployRevision, Input, UpdateNode, Violation
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.declaration import RECOVERY, DeclaredNode
-from stackd.engine.state.declared_entries import declaration, fingerprints, managing_source, unbound_nodes, with_bindings
+from stackd.engine.state.declared_entries import (
+    declaration,
+    declared_commit,
+    fingerprints,
+    managing_source,
+    unbound_nodes,
+    with_bindings,
+)
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster
@@ -36,24 +43,51 @@ def configure_cluster(
     if source is None or given.principal != Principal(kind=PrincipalKind.SOURCE, name=source.name):
         raise Refusal("cluster.file.source", f'source "{given.source}" does not manage the cluster')
     check_source_may_deploy(draft, given)
+    _apply_changes(draft, dirty, changes, given.principal, apply)
+    _declare(draft, commit=given.label)
+
+
+def undo_drift(draft: Draft, dirty: Dirty, given: UndoDrift, apply: Callable[[Input], object]) -> Applied:
+    """Apply the deployed cluster file again. `apply` admits one command with the rights of an admin."""
+    source = managing_source(draft)
+    if source is None or declared_commit(draft, source.name) != given.commit:
+        raise Refusal("plan.stale", "another cluster file was deployed meanwhile", "repeat the command")
+    for path in dict.fromkeys(one.service for one in given.changes.history):
+        draft.event("source.sync", source.name, f"{path} reset to the cluster file", principal=given.principal)
+    _apply_changes(draft, dirty, given.changes, given.principal, apply)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def report_agreement(draft: Draft, given: ReportAgreement) -> Applied:
+    """Stop reporting entries as drifted, unless a commit has changed them since they were compared."""
+    declared, found = declaration(draft), dict(given.fingerprints)
+    current = {one.path for one in {*given.entries} & {*declared.entries}}
+    _declare(draft, owned=tuple((path, found[path] if path in current else old) for path, old in declared.owned))
+    return Applied(changed=declaration(draft) != declared)
+
+
+def _apply_changes(
+    draft: Draft, dirty: Dirty, changes: ClusterChanges, principal: Principal, apply: Callable[[Input], object]
+) -> None:
     if fingerprints(draft, changes.owned) != changes.base:
         raise Refusal("plan.stale", "the cluster changed while its file was being read", "run `stackd sync`")
-    nodes = with_bindings(draft, changes.nodes)
+    nodes, kept = with_bindings(draft, changes.nodes), dict(changes.kept_labels)
     for index, node in enumerate(nodes):
         with _blamed_on(f"nodes.{node.name}"):
             if node.node_id and any(one.node_id == node.node_id for one in nodes[:index]):
                 raise Refusal("cluster.file.node", f"another entry has the ID {node.node_id} too", "remove one of the IDs")
-            _set_labels(draft, dirty, node, given.principal)
+            _set_labels(draft, dirty, replace(node, labels=kept.get(node.name, node.labels)), principal)
     for path, command in changes.commands:
         with _blamed_on(path):
             apply(cast("Input", command))
     _declare(draft, nodes=nodes)
     dirty.capacity_changed = True  # pending tasks may wait for other nodes now
-    _declare(draft, owned=fingerprints(draft, changes.owned))
+    owned = dict(fingerprints(draft, changes.owned)) | dict.fromkeys(changes.differing, "")
+    _declare(draft, owned=tuple(owned.items()), entries=changes.entries)
 
 
 def record_cluster_changes(draft: Draft, changes: ClusterChanges, deployed: Applied) -> Applied:
-    """List the changes of the cluster file in the commit's revision. A repair of drift has no revision of its own."""
+    """List the changes of the cluster file in the commit's revision."""
     if deployed.changed and (revision := draft.revisions.get(deployed.revision)) is not None:
         every = (*changes.history, *revision.changes)
         draft.put(replace(revision, changes=every[:CHANGES_KEPT], unlisted=revision.unlisted + len(every[CHANGES_KEPT:])))

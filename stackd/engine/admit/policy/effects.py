@@ -14,6 +14,7 @@ import msgspec
 
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import SpecDigest
+from stackd.engine.admit.declaration_inputs import UndoDrift
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -60,7 +61,7 @@ from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
 _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
-_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot, ChangeEnvironmentKey)
+_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot, ChangeEnvironmentKey, UndoDrift)
 
 
 def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied]) -> Applied:

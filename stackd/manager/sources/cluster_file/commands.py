@@ -16,7 +16,6 @@ from stackd.base.records import Pairs, pairs
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import Input
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
-from stackd.engine.state.declared_entries import revoked_users
 from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Source
@@ -166,8 +165,7 @@ class EntryCommands:
     def _put_environment(self, name: str, value: Any) -> Iterator[Input]:
         NamedEnvironment(name).check()
         old = next((one for one in self._cluster.environment_keys if one.name == name), EnvironmentKey(name=name))
-        change, sources = ChangeEnvironmentKey(name=name, principal=self._principal), value["sources"]
-        users = tuple(sorted(set(value["users"]) - revoked_users(self._view)))
+        change, sources, users = ChangeEnvironmentKey(name=name, principal=self._principal), value["sources"], value["users"]
         yield from (replace(change, key=one) for one in self._new_keys(value["age_keys"], old.keys))
         yield replace(change, sources=sources, users=users)
         yield replace(change, sources=tuple({*old.sources} - {*sources}), users=tuple({*old.users} - {*users}), unbind=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any
 
 from stackd.base.ids import NodeId
@@ -26,9 +26,10 @@ from stackd.spec.stack import BackupSettings, NetworkSpec
 from stackd.spec.yaml_writer import yaml_text
 
 
-def describe_cluster(view: View, sealer: BlobSealer) -> dict[str, Any]:
-    """Return every entry that a cluster file could declare. Of the nodes, it has those that are declared."""
-    return {path: _describe(view, sealer, key_of(path), stored) for path, stored in stored_entries(view).items()}
+def describe_cluster(view: View, sealer: BlobSealer, only: Container[str] | None = None) -> dict[str, Any]:
+    """Return every entry that a cluster file could declare, or `only` these. Of the nodes, it has those that are declared."""
+    found = ((path, stored) for path, stored in stored_entries(view).items() if only is None or path in only)
+    return {path: _describe(view, sealer, key_of(path), stored) for path, stored in found}
 
 
 def describe_labels(labels: Pairs) -> dict[str, Any]:

@@ -1,10 +1,12 @@
 """Works out what a commit's cluster file changes, by applying it to a copy of the state. Blocks.
 
-The two states are compared, and not the file with the state, so a value in another spelling is no change.
+The two states are compared, and not the file with the state, so a value in another spelling is no change. If commands have
+changed what the file declares, a second copy gets the merged values.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -19,7 +21,7 @@ from stackd.engine.admit.declaration_inputs import ClusterChanges
 from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declaration import DeclaredNode
-from stackd.engine.state.declared_entries import declaration, fingerprints, revoked_users, stored_entries, unbound_nodes
+from stackd.engine.state.declared_entries import declaration, fingerprints, stored_entries, unbound_nodes
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Source
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Change, ChangeAction, Principal, PrincipalKind, Role
@@ -29,7 +31,10 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import KeyUser, identities
 from stackd.manager.sources.cluster_file.commands import EntryCommands
 from stackd.manager.sources.cluster_file.describe import describe_cluster, describe_labels
+from stackd.manager.sources.cluster_file.drift import check_token_stays, kept_entries
+from stackd.manager.sources.cluster_file.merge import EntryMerger
 from stackd.manager.sources.dry_run import approved_copy
+from stackd.manager.views.cluster_file import drift_hint
 from stackd.security.sops.cluster_secrets import open_cluster_file, recipients_by_file
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, ENVIRONMENTS, NODES, SECTIONS, Entries, entries_in, key_of, split_path
 from stackd.spec.cluster_file.read import ClusterFile
@@ -47,65 +52,127 @@ class ClusterDraft:
     after: Store = field(repr=False)
 
 
-def draft_cluster(state: Store, sealer: BlobSealer, source: Source, commit: str, file: ClusterFile) -> ClusterDraft:
+def draft_cluster(
+    state: Store, sealer: BlobSealer, source: Source, commit: str, file: ClusterFile, *, undoes_drift: bool = False
+) -> ClusterDraft:
     """Return the effect of a cluster file on `state`, which isn't modified. Raises SpecErrors if any part would be refused."""
-    view, own = state.view, f"sources.{source.name}"
-    wanted = dict(open_cluster_file(file, identities(declaration(view).recovery_keys, sealer)))
-    own_entry, before = wanted.pop(own, None), describe_cluster(view, sealer)
-    dropped = {path: before[path] for path, _ in declaration(view).owned if path not in wanted and path in before}
-    builder, revoked = EntryCommands(view, sealer, source), {f"users.{name}" for name in revoked_users(view)}
-    commands: list[tuple[str, Input]] = []
-    for path in _in_order(wanted):
-        if path not in revoked and (wanted[path] != before.get(path) or _is_always_sent(path)):
-            with _located(file, path):
-                commands += ((path, one) for one in builder.put(path, wanted[path]))
-    commands += ((path, one) for path in reversed(_in_order(dropped)) for one in builder.remove(path))
-    changes = ClusterChanges(
-        commands=tuple(commands),
-        nodes=tuple(_declared_node(name, value) for name, value in entries_in(wanted, NODES).items()),
-        owned=tuple(wanted),
-        base=fingerprints(view, wanted),
-    )
-    copy = _applied(state, source.name, commit, file, StageContent(blobs=tuple(builder.blobs)), changes)
-    _check_result(copy.view, file, dropped)
-    after = describe_cluster(copy.view, sealer)
-    for one in declaration(copy.view).nodes:
-        if (node := view.nodes.get(one.node_id)) is not None:
-            before[f"nodes.{one.name}"] = describe_labels(node.labels)
-    changed = {path: None for path in (*wanted, *dropped) if before.get(path) != after.get(path)}
-    entries = tuple(_entry_plan(file, path, before.get(path), after.get(path)) for path in changed)
-    changes = replace(
-        changes,
-        commands=tuple((path, one) for path, one in commands if path in changed or _is_always_sent(path)),
-        history=tuple(change for one in entries for change in _history(one)),
-    )
-    warnings = [
-        *(
-            WarningView(message=f"{path} is no longer declared, and keeps its value", hint="")
-            for path in dropped
-            if path in after
-        ),
-        *(
-            WarningView(message=f"{path} was revoked, and stays so", hint="remove the entry")
-            for path in wanted
-            if path in revoked
-        ),
-        *(
-            WarningView(
-                message=f"no node is bound to nodes.{one.name}", hint=f"run `stackd node update --bind {one.name} NODE`"
-            )
-            for one in unbound_nodes(copy.view)
-        ),
-    ]
-    if own_entry is not None and (keys := own_differences(own_entry, before[own])):
-        message = f"the cluster file can't change its own source, so {own} differs in: {', '.join(keys)}"
-        warnings.append(WarningView(message=message, hint=f"correct the entry, or run `stackd source update {source.name}`"))
-    return ClusterDraft(changes, tuple(builder.blobs), entries, tuple(warnings), copy)
+    return _Drafter(state, sealer, source, commit, file).draft(undoes_drift=undoes_drift)
+
+
+@dataclass(frozen=True, slots=True)
+class _Trial:
+    """A copy of the state with `changes` applied, and the `values` of its entries."""
+
+    changes: ClusterChanges
+    blobs: tuple[Blob, ...]
+    state: Store = field(repr=False)
+    values: Entries = field(repr=False)
+
+
+class _Drafter:
+    def __init__(self, state: Store, sealer: BlobSealer, source: Source, commit: str, file: ClusterFile) -> None:
+        self._state = state
+        self._sealer = sealer
+        self._source = source
+        self._commit = commit
+        self._file = file
+        last = declaration(state.view)
+        self._written = dict(open_cluster_file(file, identities(last.recovery_keys, sealer)))
+        self._own_entry = self._written.pop(f"sources.{source.name}", None)
+        self._before = before = describe_cluster(state.view, sealer)
+        self._dropped = {path: before[path] for path, _ in last.owned if path not in self._written and path in before}
+
+    def draft(self, *, undoes_drift: bool) -> ClusterDraft:
+        view, merger, whole = self._state.view, EntryMerger(self._sealer.secret_digest), self._try({})
+        declared = {path: _declared_value(path, value, whole.values[path]) for path, value in self._written.items()}
+        records = tuple(merger.record(path, value, declared[path]) for path, value in self._written.items())
+        kept = {} if undoes_drift else kept_entries(view, merger, records, declared, self._before)
+        before, bound = dict(self._before), {one.name: one.node_id for one in declaration(view).nodes}
+        for one in declaration(whole.state.view).nodes:
+            if one.node_id != bound.get(one.name):  # labels that were set by hand belong to the former node
+                kept.pop(f"nodes.{one.name}", None)
+            if (node := view.nodes.get(one.node_id)) is not None:
+                before[f"nodes.{one.name}"] = describe_labels(node.labels)
+        trial = self._try_merged(kept, declared) if kept else whole
+        after = trial.values
+        changed = {path: None for path in (*self._written, *self._dropped) if before.get(path) != after.get(path)}
+        entries = tuple(_entry_plan(self._file, path, before.get(path), after.get(path)) for path in changed)
+        changes = replace(
+            trial.changes,
+            commands=tuple((path, one) for path, one in trial.changes.commands if path in changed or _is_always_sent(path)),
+            history=tuple(change for one in entries for change in _history(one)),
+            entries=records,
+        )
+        return ClusterDraft(changes, trial.blobs, entries, tuple(self._warnings(trial, declared)), trial.state)
+
+    def _try(self, kept: Entries) -> _Trial:
+        """Apply the file to a copy of the state, with the values in `kept` instead of its own."""
+        view, file = self._state.view, self._file
+        wanted = {path: value for path, value in {**self._written, **kept}.items() if value is not None}
+        builder = EntryCommands(view, self._sealer, self._source)
+        commands: list[tuple[str, Input]] = []
+        for path in _in_order(wanted):
+            if wanted[path] != self._before.get(path) or _is_always_sent(path):
+                with _located(file, path):
+                    commands += ((path, one) for one in builder.put(path, wanted[path]))
+        commands += ((path, one) for path in reversed(_in_order(self._dropped)) for one in builder.remove(path))
+        changes = ClusterChanges(
+            commands=tuple(commands),
+            nodes=tuple(_declared_node(name, value) for name, value in entries_in(self._written, NODES).items()),
+            owned=tuple(self._written),
+            base=fingerprints(view, self._written),
+            differing=tuple(kept),
+            kept_labels=tuple((name, _declared_node(name, value).labels) for name, value in entries_in(kept, NODES).items()),
+        )
+        blobs = tuple(builder.blobs)
+        copy = _applied(self._state, self._source.name, self._commit, file, StageContent(blobs=blobs), changes)
+        _check_result(copy.view, file, self._dropped, kept)
+        return _Trial(changes, blobs, copy, describe_cluster(copy.view, self._sealer))
+
+    def _try_merged(self, kept: Entries, declared: Entries) -> _Trial:
+        """Apply a valid file with the changes that commands have made. An error is thus a conflict between the two."""
+        try:
+            for path, value in kept.items():
+                with _located(self._file, path):
+                    check_token_stays(path, value, declared[path], self._before.get(path))
+            return self._try(kept)
+        except SpecErrors as error:
+            hint = "make the same change in the file, or take it back with a command; `stackd status` lists the entries"
+            raise SpecErrors(
+                dataclasses.replace(one, message=f"the commit conflicts with a change by hand: {one.message}", hint=hint)
+                for one in error.problems
+            ) from error
+
+    def _warnings(self, trial: _Trial, declared: Entries) -> Iterator[WarningView]:
+        name, after = self._source.name, trial.values
+        for path in (path for path in self._dropped if path in after):
+            yield WarningView(message=f"{path} is no longer declared, and keeps its value", hint="")
+        for path in trial.changes.differing:
+            fields = ", ".join(one.key or "value" for one in differences(path, declared[path], after.get(path)))
+            effect = f"keeps the {fields} set by hand" if path in after else "was removed by hand, and stays removed"
+            yield WarningView(message=f"{path} {effect}", hint=drift_hint(name))
+        for one in unbound_nodes(trial.state.view):
+            hint = f"run `stackd node update --bind {one.name} NODE`"
+            yield WarningView(message=f"no node is bound to nodes.{one.name}", hint=hint)
+        if self._own_entry is not None and (keys := own_differences(self._own_entry, self._before[f"sources.{name}"])):
+            message = f"the cluster file can't change its own source, so sources.{name} differs in: {', '.join(keys)}"
+            yield WarningView(message=message, hint=f"correct the entry, or run `stackd source update {name}`")
 
 
 def own_differences(declared: Any, present: Any) -> list[str]:
     """Return the keys in which the managing source differs from its entry, of those that `stackd cluster init` reads."""
     return [name for name in OWN_KEYS if declared[name] != present[name]]
+
+
+def _declared_value(path: str, written: Any, applied: Any) -> Any:
+    """Return the normalized value of an entry. A file only adds age keys, so `applied` would hide that it lacks the newest."""
+
+    def age_keys(listed: bytes, present: bytes) -> bytes:
+        return listed if listed and present.rpartition(b"\n")[2] not in listed else present
+
+    if key_of(path) is ENVIRONMENTS:
+        return applied | {"age_keys": age_keys(written["age_keys"], applied["age_keys"])}
+    return age_keys(written, applied) if path == "settings.age_keys" else applied
 
 
 def _is_always_sent(path: str) -> bool:
@@ -141,7 +208,7 @@ def _applied(state: Store, source: str, commit: str, file: ClusterFile, stage: S
     return copy
 
 
-def _check_result(view: View, file: ClusterFile, dropped: Entries) -> None:
+def _check_result(view: View, file: ClusterFile, dropped: Entries, kept: Entries) -> None:
     """Raise SpecErrors if a setting is left without what it names, or if a stack could read a secret."""
     cluster = view.cluster
     assert cluster is not None
@@ -153,7 +220,8 @@ def _check_result(view: View, file: ClusterFile, dropped: Entries) -> None:
     ):
         for name in filter(None, names):
             exists = name in view.secrets if section == "secrets" else f"{section}.{name}" in stored
-            if not exists and (path in file.entries or f"{section}.{name}" in dropped):
+            is_declared = path in file.entries and kept.keys().isdisjoint((path, f"{section}.{name}"))
+            if not exists and (is_declared or f"{section}.{name}" in dropped):
                 message, hint = f"{path} needs {section}.{name}", "declare it, or change the setting"
                 raise SpecErrors([Problem("cluster.setting", message, _position(file, path), hint)])
     shared = {key.recipient for key in KeyUser(is_admin=True).keys_in(view)}

@@ -97,7 +97,7 @@ VIEWER = """
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss
-    Control: LastPicture CreateSignIn SignIns RevokeSignIns
+    Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}
@@ -110,7 +110,7 @@ DEPLOYER = f"""{VIEWER}
 """
 LIMITED = """
     Control: StartRun StopRun FollowRun
-    Control: EnvironmentKeys
+    Control: EnvironmentKeys Drift
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
@@ -123,7 +123,7 @@ LIMITED = """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
     Control: AddEnvironmentKey BindKey StartDataRollback CancelDataRollback
-    Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress
+    Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress PlanUndoDrift UndoDrift
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users

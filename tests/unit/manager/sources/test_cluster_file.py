@@ -262,19 +262,25 @@ def test_removals_of_sources_and_targets_need_approval_and_spare_what_the_file_n
     play_managed(story)
 
 
-def test_a_change_by_hand_is_drift_until_the_next_sync_but_a_revocation_stays():
+def test_a_change_by_hand_is_drift_until_an_admin_undoes_it():
     async def story(cluster):
         await cluster.declare(EVERYTHING, FILES)
         assert cluster.problems() == {"west": "unbound-node"}
         await cluster.run(inputs.UpdateCluster, history_limit=9)
         await cluster.run(inputs.UpdateNode, id=NODE, labels=(("disk", "hdd"),))
         await cluster.run(inputs.RemoveUser, name="ci")
-        assert set(cluster.problems()) == {"west", "settings.history", "nodes.east", "users.ci", "environments.staging"}
-        assert "    9 -> 7" in (await cluster.plan()).outline
-        assert "    (hidden) -> 7" in (await cluster.plan(values=False)).outline
+        drift, before = {"settings.history", "nodes.east", "users.ci", "environments.staging"}, cluster.entries()
         await cluster.sync()
-        assert set(cluster.problems()) == {"west", "users.ci"}
-        assert (cluster.view.cluster.history_limit, "ci" in cluster.view.users) == (7, False)
+        assert (set(cluster.problems()), cluster.entries()) == ({"west", *drift}, before)
+        cluster.commit({CLUSTER_FILE: EVERYTHING.replace("history: 7", "history: 8")})
+        assert "    9 -> 8" in (await cluster.plan()).outline
+        assert "    (hidden) -> 8" in (await cluster.plan(values=False)).outline
+        assert "nodes.east keeps the labels set by hand" in [one.message for one in (await cluster.plan()).warnings]
+        assert (await refusal(cluster.undo_drift())).code == "source.waits"
+        await cluster.declare()
+        assert await cluster.undo_drift() == drift - {"settings.history"}
+        assert set(cluster.problems()) == {"west"}
+        assert (cluster.view.cluster.history_limit, "ci" in cluster.view.users) == (8, True)
 
     play_managed(story)
 
