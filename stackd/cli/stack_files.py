@@ -68,7 +68,7 @@ def read_merged_document(selection: StackSelection, environment: Mapping[str, st
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
-    candidates, problems, skipped, _ = find_stacks(selection, environment, new_names=False)
+    candidates, problems, skipped, _ = find_stacks(selection, environment, new_names=False, merges=True)
     if any(problem.severity == "error" for problem in problems):
         raise SpecErrors(problems)
     _check_environment_has_stacks(bool(candidates), skipped)
@@ -123,10 +123,11 @@ def check_stacks(
     Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
+    is_named = selection.name is not None or selection.project_name is not None
     candidates, problems, skipped, excluded = find_stacks(
-        selection, environment, new_names=as_new_source, is_strict=checks_settings
+        selection, environment, new_names=as_new_source, is_strict=checks_settings, merges=is_named
     )
-    if is_merged := bool(candidates) and (selection.name is not None or selection.project_name is not None):
+    if is_merged := bool(candidates) and is_named:
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []
     for candidate in candidates:

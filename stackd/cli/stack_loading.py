@@ -101,7 +101,9 @@ def load_candidate(
     except SpecErrors as error:
         return None, _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:
-        hint = "-f paths are relative to the current directory" if error.code == "spec.file.missing" else error.hint
+        hint = error.hint
+        if error.code == "spec.file.missing" and not candidate.in_source.is_declared:
+            hint = "-f paths are relative to the current directory"
         return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)
     return StackFile(candidate.display_path, loaded, inputs), loaded.warnings
 
@@ -117,7 +119,9 @@ def read_inputs(candidate: Candidate, selection: StackSelection, environment: Ma
 
 
 def _own_overrides(candidate: Candidate, *, only_overlay: bool) -> tuple[FileText, ...]:
-    file = replace(candidate.in_source, overrides=(), is_renamed=False) if only_overlay else candidate.in_source
+    file = candidate.in_source
+    if only_overlay:
+        file = replace(file, overrides=file.overrides if file.is_declared else (), is_renamed=False)
     return override_texts(file, candidate.files.text, posixpath.dirname(candidate.display_path))
 
 

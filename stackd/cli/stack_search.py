@@ -22,6 +22,7 @@ from stackd.gitops.discovery import (
     is_conventional,
 )
 from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
+from stackd.gitops.file_lists import declared_stacks, stacks_at
 from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
 from stackd.gitops.load_options import excluded_stack
 from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
@@ -37,9 +38,12 @@ class FoundStacks(NamedTuple):
 
 
 def find_stacks(
-    selection: StackSelection, environment: Mapping[str, str], *, new_names: bool, is_strict: bool = False
+    selection: StackSelection, environment: Mapping[str, str], *, new_names: bool, is_strict: bool = False, merges: bool = False
 ) -> FoundStacks:
-    """Find the selected stack files. Return them with the problems and skipped files of the discovery."""
+    """Find the selected stack files. Return them with the problems and skipped files of the discovery.
+
+    A file that `.stackd.yaml` lists under `files` stands for its whole stack, unless the caller `merges` several paths itself.
+    """
     if not selection.paths:
         ctx = click.get_current_context()
         raise click.UsageError(f"no stack files specified; use -f, as in `{ctx.command_path} -f .` for this directory", ctx)
@@ -47,20 +51,48 @@ def find_stacks(
     candidates: list[Candidate] = []
     problems = list(_settings_mistakes(selection.paths, is_strict=is_strict))
     skipped: dict[str, str] = {}
+    declared: set[tuple[Path, str]] = set()
+    undecided: list[Candidate] = []
     for path in map(Path, selection.paths):
+        is_as_given = merges and len(selection.paths) > 1 and not path.is_dir()
+        own, sharing = ([], []) if is_as_given else _declared_at(path, selection)
+        for one in (*own, *sharing) if is_strict else own:
+            if (one.root, one.name) not in declared:
+                declared.add((one.root, one.name))
+                candidates.append(one)
+        undecided += sharing
         if not path.is_dir():
-            candidates.append(_explicit_file(path, selection))
+            candidates += [] if own or sharing else [_explicit_file(path, selection)]
             continue
-        found = _in_directory(path, selection, environment, new_names)
-        if not found.candidates and found.skipped and not new_names:
-            found = _in_directory(path, selection, environment, new_names=True)
+        parts = {os.path.relpath(one.root / part, path) for one in (*own, *sharing) for part in one.in_source.paths}
+        found = _in_directory(path, selection, environment, new_names, parts)
+        if not (found.candidates or parts) and found.skipped and not new_names:
+            found = _in_directory(path, selection, environment, True, parts)
         candidates += found.candidates
         problems += found.problems
         skipped |= found.skipped
+    if undecided and not any((one.root, one.name) in declared for one in undecided):
+        message = f"cannot tell which stack is meant: {', '.join(one.name for one in undecided)} share a selected file"
+        hint = "pass -f a file that only one of them lists"
+        problems.append(Problem("source.stack.ambiguous", message, hint=hint, severity="warning" if candidates else "error"))
     if not candidates and not problems and not any(why.startswith(OTHER_ENVIRONMENT) for why in skipped.values()):
         message = f"no stack file in {', '.join(selection.paths)}"
         raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
     return _in_environment(FoundStacks(candidates, problems, skipped, {}), selection, environment)
+
+
+def _declared_at(path: Path, selection: StackSelection) -> tuple[list[Candidate], list[Candidate]]:
+    """Return the stacks with `files` that a path below their `.stackd.yaml` stands for, and those that only share it."""
+    root, settings = enclosing_source(path if path.is_dir() else path.parent)
+    settings = settings.for_environment(named_environment(selection))
+
+    def candidate(file: discovery.StackFile) -> Candidate:
+        files, first = DirectoryFiles(root, file.folder, confined=False), root / file.path
+        shown = _display_path(first if path.is_absolute() else os.path.relpath(first))
+        return Candidate(files, first.name, shown, file.name, was_named=True, settings=settings, root=root, in_source=file)
+
+    own, sharing = stacks_at(declared_stacks(settings, partial(_is_file_in, root)), os.path.relpath(path, root))
+    return list(map(candidate, own)), list(map(candidate, sharing))
 
 
 def _settings_mistakes(paths: Iterable[str], *, is_strict: bool) -> Iterator[Problem]:
@@ -88,7 +120,7 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
     for one in found.candidates:
         if one.settings.known_environments:
             by_root.setdefault(one.root, []).append((one, (one.result or load_candidate(one, selection, environment))[0]))
-    checked = []
+    checked, dropped = [], set()
     for root, group in by_root.items():
         settings, files = group[0][0].settings, dict.fromkeys(one.in_source.path for one, _ in group)
         read = {
@@ -96,28 +128,35 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
             for one, stack in group
             for path in (stack.loaded.side_files if stack else ())
         }
+        read.update(path for rules in settings.stacks.values() for path in rules.files or ())
         problems = environment_problems(settings, files, DirectoryTree(root).names_in, read)
         checked.append([relative_to_root(Path(os.path.relpath(root)), one) for one in problems])
         for one, stack in group:
             name, reason = excluded_stack(settings, one.in_source, stack.spec.name if stack else None, _text(one))
             if reason:
                 found.excluded[name], found.skipped[one.display_path] = one.display_path, reason
+                dropped.add((one.display_path, one.name))
     if not selection.environment and (listed := next((one.settings.environments for one in found.candidates), None)):
         message = "no environment is selected, so no environment's override files are applied"
         hint = f"add --environment with one of {', '.join(listed)}"
         found.problems.append(Problem("environment.none", message, hint=hint, severity="warning"))
     is_known = any(all(one.position for one in problems) for problems in checked)  # one directory with an overlay is enough
     found.problems.extend(one for problems in checked for one in problems if one.position or not is_known)
-    return found._replace(candidates=[one for one in found.candidates if one.display_path not in found.excluded.values()])
+    kept = [one for one in found.candidates if (one.display_path, one.name) not in dropped]
+    for one in kept if dropped else ():
+        found.skipped.pop(one.display_path, None)
+    return found._replace(candidates=kept)
 
 
-def _in_directory(root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool) -> FoundStacks:
+def _in_directory(
+    root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool, parts: Iterable[str]
+) -> FoundStacks:
     """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
     tree, (settings, errors) = DirectoryTree(root, confined=False), load_valid_settings(DirectoryFiles(root))
     if is_inside := settings is NO_SETTINGS and not errors:
         settings = replace(settings, environments=enclosing_source(root)[1].environments)
     settings = settings.for_environment(named_environment(selection))
-    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names)
+    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names, parts=parts)
     candidates, outcomes = {}, {}
     ignored: dict[str, tuple[Problem, ...]] = {}
     unnamed = replace(selection, name=None, project_name=None)  # with a name, an override file may load as a stack

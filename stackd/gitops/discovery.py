@@ -30,6 +30,7 @@ class StackFile:
 
     The source's settings decide the rest: `is_renamed` means that `name` wins over the file's, `is_listed` that `include` has
     exactly this path, and `overrides` are the paths of the files to merge into it. The environment's `overlay` is merged last.
+    `is_declared` means that the settings list all of the stack's files (`file_lists`).
     """
 
     path: str
@@ -38,6 +39,12 @@ class StackFile:
     is_listed: bool = False
     overrides: tuple[str, ...] = ()
     overlay: str = ""
+    is_declared: bool = False
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """Return the stack file and its `overrides`, in the order in which they are merged."""
+        return (self.path, *self.overrides)
 
     @property
     def folder(self) -> str:

@@ -13,7 +13,7 @@ from functools import cache
 from typing import NamedTuple
 
 from stackd.base.errors import Position, Problem
-from stackd.gitops.discovery import SUFFIXES, StackFile, is_conventional
+from stackd.gitops.discovery import SUFFIXES, is_conventional
 from stackd.gitops.patterns import matches
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
 from stackd.spec.dotenv import VARIABLES_FILE
@@ -44,7 +44,7 @@ def as_overlay(path: str) -> Overlay | None:
 
 
 def sort_out_overlays(
-    paths: Iterable[str], files: Mapping[str, StackFile], settings: SourceSettings
+    paths: Iterable[str], files: Collection[str], settings: SourceSettings
 ) -> tuple[set[str], dict[str, Overlay]]:
     """Find the environment-specific files, such as `stack.staging.yaml`, among `paths`. Return the overlays of the stack
     `files`, and the files for a known environment that have no base file. Each of the latter is a whole stack, which exists

@@ -24,6 +24,7 @@ from stackd.gitops.discovery import (
     project_name,
 )
 from stackd.gitops.environments import OTHER_ENVIRONMENT, sort_out_overlays
+from stackd.gitops.file_lists import declared_stacks
 from stackd.gitops.patterns import matches, pattern_for
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
 
@@ -52,10 +53,17 @@ class Candidates:
 
 
 def find_candidates(
-    paths: Iterable[str], links: Mapping[str, str], root_name: str, settings: SourceSettings, *, new_names: bool
+    paths: Iterable[str],
+    links: Mapping[str, str],
+    root_name: str,
+    settings: SourceSettings,
+    *,
+    new_names: bool,
+    parts: Iterable[str] = (),
 ) -> Candidates:
     """Return the possible stack files among the YAML files `paths`. `links` maps each symlink to a directory to the path under
     which that directory's files are listed. `new_names` is False for a source that was added by an earlier release.
+    `parts` are the files that belong to the stacks of an enclosing directory.
     """
     linked, repeated = _linked_paths(listed := sorted(paths), links)
     every = sorted(
@@ -79,16 +87,20 @@ def find_candidates(
             continue
         if is_included or "/" not in path or _has_stack_name(path):
             skipped[path] = reason
+    exists = set(kept).__contains__
+    declared = declared_stacks(settings, exists)
+    parts = {*parts, *(path for file in declared for path in file.paths)}
+    per_folder = Counter(posixpath.dirname(path) for path in kept if _has_stack_name(path))
+    kept, skipped = [path for path in kept if path not in parts], {path: skipped[path] for path in skipped if path not in parts}
     found, problems = find_stack_files(kept, root_name)
     files = {file.path: file for file in found}
-    per_folder = Counter(posixpath.dirname(path) for path in kept if _has_stack_name(path))
     for path in (path for path in kept if not is_conventional(path) and path.isprintable()):
         is_alone = per_folder[posixpath.dirname(path)] == 1
         if _is_included(path, settings) or (new_names and _names_a_stack(path, is_alone)):
             files[path] = StackFile(path, derived_name(path, root_name))
         elif path not in files and _has_stack_name(path) and not _is_override(path):
             skipped[path] = NEEDS_INCLUDE
-    overlays, whole = sort_out_overlays(kept, files, settings)
+    overlays, whole = sort_out_overlays(kept, {*files, *parts}, settings)
     for path in (*overlays, *whole):
         files.pop(path, None)
         skipped.pop(path, None)
@@ -97,11 +109,11 @@ def find_candidates(
             files[path] = StackFile(path, derived_name(base + SUFFIXES[0], root_name))
         else:
             skipped[path] = f"{OTHER_ENVIRONMENT} {environment}"
-    exists = set(kept).__contains__
     chosen = [with_settings(file, settings, exists) for _, file in sorted(files.items())]
     merged = {path for file in chosen for path in file.overrides}
     problems = drop_used_override_warnings(problems, lambda: merged)
-    return Candidates(tuple(file for file in chosen if file.path not in merged), skipped, problems)
+    stacks = (*declared, *(file for file in chosen if file.path not in merged))
+    return Candidates(tuple(sorted(stacks, key=lambda file: file.path)), skipped, problems)
 
 
 def derived_name(path: str, root_name: str) -> str:

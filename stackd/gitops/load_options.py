@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import json
 import posixpath
 from collections.abc import Callable
 from dataclasses import replace
@@ -36,8 +37,9 @@ def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str |
 
 def override_texts(file: StackFile, read: Callable[[str], bytes], folder: str | None = None) -> tuple[FileText, ...]:
     """Return the files to merge into a stack file: its override file, its overlay, and its name from the settings. `read` takes
-    a file name, and `folder` is the directory to show in errors.
+    a path from the stack file's directory, and `folder` is the directory to show in errors.
     """
-    names = [posixpath.basename(path) for path in (*file.overrides, file.overlay) if path]
-    texts = [FileText(read(name), posixpath.join(file.folder if folder is None else folder, name)) for name in names]
-    return (*texts, FileText(f'name: "{file.name}"'.encode(), SETTINGS_FILE)) if file.is_renamed else tuple(texts)
+    paths = [posixpath.relpath(f"/{path}", f"/{file.folder}") for path in (*file.overrides, file.overlay) if path]
+    shown = file.folder if folder is None else folder
+    texts = [FileText(read(path), posixpath.normpath(posixpath.join(shown, path))) for path in paths]
+    return (*texts, FileText(f"name: {json.dumps(file.name)}".encode(), SETTINGS_FILE)) if file.is_renamed else tuple(texts)

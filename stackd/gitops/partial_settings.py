@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -14,12 +15,14 @@ from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
 
+_ESSENTIAL = re.compile(rb"dialect|\bfiles['\"]?\s*:")
+
 
 def load_valid_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
     """Load `.stackd.yaml` without its invalid keys, so that a typo in one doesn't switch off the others.
 
-    The mistakes are returned as warnings. They are errors if a `dialect` is lost, because that would change what happens to the
-    services' data.
+    The mistakes are returned as warnings. They are errors if a `dialect` or a list of `files` is lost, because that would
+    change what runs, or what happens to its data.
     """
     settings, problems = load_settings(files)
     if not problems:
@@ -34,7 +37,7 @@ def load_valid_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ..
         settings = read_settings(valid)
     except StackdError:
         settings, valid = NO_SETTINGS, b""
-    if valid.count(b"dialect") < text.count(b"dialect"):
+    if len(_ESSENTIAL.findall(valid)) < len(_ESSENTIAL.findall(text)):
         return settings, problems
     effect = "this setting is ignored" if valid else "all settings are ignored"
     return settings, tuple(replace(one, message=f"{one.message}; {effect}", severity="warning") for one in problems)

@@ -74,6 +74,8 @@ class StackReader:
             if reason:
                 excluded[name], skipped[file.path] = file.path, reason
                 del parsed[file]
+        for file in parsed if excluded else ():
+            skipped.pop(file.path, None)  # a stack of another environment may begin with the same file
         stacks = tuple(each.stack for each in parsed.values() if each.stack is not None)
         duplicates = _duplicate_names(stacks)
         problems = (
@@ -96,14 +98,14 @@ class StackReader:
             if settings.skips_errors
             else ()
         )
-        broken_files = {one.file for one in broken}
+        left_out = {(one.file, one.name) for one in broken}
         return ReadResult(
-            stacks=share_networks([stack for stack in stacks if stack.file not in broken_files]),
+            stacks=share_networks([stack for stack in stacks if (stack.file, stack.spec.name) not in left_out]),
             problems=misnamed if settings.skips_errors else _errors(problems),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
             unseen=scan.unseen,
             digest=self._digest(),
-            variables_used={file.path: each.variables_used for file, each in parsed.items() if each.variables_used},
+            variables_used=_by_path({file: each.variables_used for file, each in parsed.items() if each.variables_used}),
             variables={name: self._environment.get(name, "") for each in parsed.values() for name in each.variables_used},
             settings=settings,
             skipped=dict(sorted(skipped.items())),
@@ -137,9 +139,9 @@ class StackReader:
         """
         return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
 
-    def inputs(self) -> dict[str, Set[str]]:
+    def inputs(self) -> Mapping[str, Set[str]]:
         """Return the paths that the last load of each stack file tried to open, including its own, by the file's path."""
-        return {file.path: one.outcome.reads for file, one in self._cache.items()}
+        return _by_path({file: one.outcome.reads for file, one in self._cache.items()})
 
     def paths_read(self, *, with_stack_files: bool = False) -> set[str]:
         """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
@@ -190,9 +192,8 @@ class StackReader:
             context = with_source_rules(context, self._settings.value, file, text)
             stack = load_stack(text, context, override_texts(file, recorder.text))
         except SpecErrors as exc:
-            problems = tuple(
-                map(Mask.of_variables(environment.used.items()).problem, filter_load_problems(file.path, exc.problems))
-            )
+            problems = exc.problems if file.is_declared else filter_load_problems(file.path, exc.problems)
+            problems = tuple(map(Mask.of_variables(environment.used.items()).problem, problems))
             return _Parsed(file, None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         except StackdError as exc:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
@@ -358,6 +359,14 @@ _NO_ENVIRONMENT = Problem(
     hint="run `stackd source update NAME --environment ENVIRONMENT`",
     severity="warning",
 )
+
+
+def _by_path(values: Mapping[StackFile, Set[str]]) -> dict[str, frozenset[str]]:
+    """Key sets by the path of their stack file, and join those of stacks that begin with the same file."""
+    found: dict[str, frozenset[str]] = {}
+    for file, items in values.items():
+        found[file.path] = found.get(file.path, frozenset()).union(items)
+    return found
 
 
 def _errors(problems: Iterable[Problem]) -> tuple[Problem, ...]:

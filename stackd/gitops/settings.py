@@ -38,7 +38,7 @@ MANUAL = "manual"
 class DeployRules:
     """The rules that `.stackd.yaml` sets for the whole repository, one directory or one stack: manual approval, allowed deploy
     times, notifications, automatic pruning and the syntax of env files. None inherits from the enclosing scope. `only` lists
-    the environments in which a stack exists.
+    the environments in which a stack exists, and `files` the paths that it is merged from.
     """
 
     needs_approval: bool | None = None
@@ -48,6 +48,7 @@ class DeployRules:
     env_file_format: str | None = None
     dialect: str | None = None
     only: tuple[str, ...] | None = None
+    files: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,13 +136,13 @@ class SourceSettings:
 
     def rules_for(self, stack: str, file: str) -> StackRules:
         """Return the effective deploy rules for a stack. A stack's own setting overrides its directory's, which overrides the
-        top-level one. `stack` includes the environment's suffix.
+        top-level one. `stack` includes the environment's suffix. Among the directories of a stack's `files`, deeper ones
+        win, and then later ones.
         """
-        folder, levels = posixpath.dirname(file), [self.stacks.get(stack.removesuffix(self.environment.suffix))]
-        while folder:
-            levels.append(self.folders.get(folder))
-            folder = posixpath.dirname(folder)
-        configured = [*filter(None, levels), self.top]
+        own = self.stacks.get(stack.removesuffix(self.environment.suffix))
+        paths = own.files if own and own.files else (file,)
+        folders = sorted((one for path in reversed(paths) for one in _parents(path)), key=lambda one: -one.count("/"))
+        configured = [*filter(None, (own, *map(self.folders.get, folders))), self.top]
         default = StackRules()
         return StackRules(
             *(
@@ -216,7 +217,8 @@ def warn_unknown_names(settings: SourceSettings, stacks: Mapping[str, str], file
 
     `stacks` maps stack names, with the environment's suffix, to files.
     """
-    folders = {folder for path in stacks.values() for folder in _parents(path)}
+    listed = (path for rules in settings.stacks.values() for path in rules.files or ())
+    folders = {folder for path in (*stacks.values(), *listed) for folder in _parents(path)}
     names = {name.removesuffix(settings.environment.suffix) for name in stacks}
     return tuple(
         Problem(
@@ -247,6 +249,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         env_file_format=configured.get("env_file"),
         dialect=configured.get("dialect"),
         only=tuple(configured["only"]) if "only" in configured else None,
+        files=tuple(map(posixpath.normpath, configured["files"])) if "files" in configured else None,
     )
 
 
