@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+from collections import abc
 from collections.abc import Iterator
 from typing import TypeVar
 
@@ -22,6 +23,8 @@ Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 
 PROJECT_NAME = "COMPOSE_PROJECT_NAME"
 """The variable that Compose sets to the project's name, and that names the project if `.env` sets it."""
+
+FILE_LIST, FILE_SEPARATOR = "COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR"
 
 _SETS = (
     "annotations",
@@ -44,6 +47,12 @@ _WORKING_DIRECTORY = re.compile(r"\$(?:PWD|\{PWD\})(?=[/:]|$)")
 
 _OWN_TEMPLATE = re.compile(r'\{\{[^{}]{0,200}(?:\.(?:Service|Node|Task)\b|\b(?:config|secret|variable)\s+["`]|["`]\{\{)')
 """Matches a Go template that is meant for stackd: it uses one of stackd's fields or functions, or escapes `{{`."""
+
+
+def listed_files(variables: abc.Mapping[str, str]) -> list[str]:
+    """Return the paths of the files that COMPOSE_FILE tells Compose to merge."""
+    text = variables.get(FILE_LIST)
+    return list(filter(None, text.split(variables.get(FILE_SEPARATOR) or ":"))) if text else []
 
 
 def written_text(root: Node, *path: str) -> str:

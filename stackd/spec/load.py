@@ -150,7 +150,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
         around = replace(around, dialect=chosen or around.dialect)
     layers = (text, *(one.text for one in overrides if around.named_environment.name))
     environment, looked_for = with_variable_files(around, problems, skip_encrypted=any(b"env_file" in one for one in layers))
-    around = replace(around, environment=environment, variable_files=())
+    around = replace(around, environment=environment, variable_files=(), merged=(around.file, *(one.file for one in overrides)))
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
     around = replace(around, env_file_format=COMPOSE_FORMAT if around.dialect == COMPOSE_DIALECT else assembled.env_file_format)
     if assembled.document.extension.dialect not in ("", around.dialect):

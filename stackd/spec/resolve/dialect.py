@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose_dialect import PROJECT_NAME
+from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
 from stackd.spec.document import DeployDocument, ServiceDocument, StackDocument
 from stackd.spec.lifecycle import with_lifecycle
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, LoadContext
@@ -21,9 +22,12 @@ _HINT = "set `x-stackd: {dialect: compose}` for Compose's behavior, or `dialect:
 
 _IGNORED_VARIABLES = {
     PROJECT_NAME: "set the top-level `name`, or use --project-name",
-    "COMPOSE_FILE": "pass the files with -f and -n, or list them in .stackd.yaml",
+    FILE_LIST: "pass the files with -f and -n, or list them under `stacks.NAME.files` in .stackd.yaml",
     "COMPOSE_ENV_FILES": "use --env-file",
 }
+
+_DATABASE = re.compile(r"(?:.*/)?(?:postgres|postgis|mysql|mariadb|mongo|couchdb|influxdb|cassandra|neo4j)(?:[:@][^/]*)?")
+"""Matches the images that are known to keep their data in a `VOLUME`. Only a node can tell that of other images."""
 
 
 def with_dialect(spec: StackSpec, document: StackDocument, around: LoadContext, problems: PathProblems) -> StackSpec:
@@ -49,7 +53,7 @@ def warn_of_dialect(stack: str, document: StackDocument, around: LoadContext, pr
     if _follows_swarm(around):
         _warn_of_swarm_rules(document, around, problems)
     elif around.dialect:
-        _warn_of_differences(stack, document, around, problems)
+        _warn_of_variables(stack, around, problems)
 
 
 def _follows_swarm(around: LoadContext) -> bool:
@@ -100,22 +104,24 @@ def _swarm_rules(document: StackDocument, around: LoadContext) -> Iterator[tuple
     if "compose" not in posixpath.basename(around.file) or not all(_is_plain(one.deploy) for one in services):
         return
     for one in services:
+        if _DATABASE.fullmatch(one.image) and all(mount.value.read_only for mount in one.volumes):
+            yield one.path, "the volumes that its image declares are empty after each restart"
+    chooses_restarts = any(one.restart for one in services)  # then a service without the key is meant to end
+    for one in services:
         if one.healthcheck is not None and not one.healthcheck.disable:
             yield f"{one.path}.healthcheck", "an unhealthy task is killed, and nothing reaches it before it is healthy"
         for mount in one.volumes:
             if mount.value.type == MountType.BIND and isinstance(mount.node, Scalar) and not mount.value.read_only:
                 yield mount.path, "a missing folder is not created"
-        if not (one.restart or one.deploy.restart_policy):
+        if chooses_restarts and not (one.restart or one.deploy.restart_policy):
             yield one.path, "the service is restarted whenever it exits"
-    yield from ((one.path, "the volumes that its image declares are empty after each restart") for one in services)
 
 
-def _warn_of_differences(stack: str, document: StackDocument, around: LoadContext, problems: PathProblems) -> None:
+def _warn_of_variables(stack: str, around: LoadContext, problems: PathProblems) -> None:
+    is_followed = {
+        PROJECT_NAME: around.environment.get(PROJECT_NAME) == stack.removesuffix(around.named_environment.suffix),
+        FILE_LIST: set(map(around.shown, listed_files(around.environment))) <= set(map(posixpath.normpath, around.merged)),
+    }
     for name, hint in _IGNORED_VARIABLES.items():
-        value = around.environment.get(name, "")
-        if value not in ("", stack.removesuffix(around.named_environment.suffix), posixpath.basename(around.file)):
+        if around.environment.get(name) and not is_followed.get(name):
             problems.key_warning("spec.dialect", f"unlike Compose, stackd ignores the variable {name}", "services", hint)
-    restarted = (one for one in document.services.values() if one.restart not in ("", "no") and not one.read_only)
-    if (one := next(restarted, None)) is not None:
-        message = f"{one.path}: unlike under Compose, a restart discards the files outside of volumes"
-        problems.key_warning("spec.dialect", message, f"{one.path}.restart", "keep the files that matter in volumes")

@@ -111,5 +111,5 @@ CASES = {
     "extra-hosts": alone("say $(grep nas /etc/hosts); end", extra_hosts=["nas:192.0.2.9"]),
 }
 
-DIFFERENCES = {"own-files": "a restart discards the files outside of volumes"}
-"""The cases in which the programs observe something else under stackd, with the warning that says so."""
+DIFFERENCES = {"own-files"}
+"""The cases in which the programs observe something else under stackd. docs/reference/stack-file.md lists them."""

@@ -88,7 +88,7 @@ def test_programs_observe_the_same_as_under_compose(names, nodes: int, pause: fl
         theirs, *engines = (engine_on(one, started) for one in (host, *network.hosts))
         cluster = started.enter_context(cluster_of(nodes, engines=engines, network=network))
         cluster.form(1)
-        pool, warnings = started.enter_context(ThreadPoolExecutor(4)), []
+        pool = started.enter_context(ThreadPoolExecutor(4))
 
         def compose(*command):
             environment = {**os.environ, "DOCKER_HOST": theirs.url}
@@ -104,7 +104,6 @@ def test_programs_observe_the_same_as_under_compose(names, nodes: int, pause: fl
         def apply(files):
             done = cluster[0].cli("apply", "--dialect=compose", "--resolve-image=never", "-d", *(f"-f{one}" for one in files))
             assert done.code == 0, done.err
-            warnings.append(done.err)
 
         def remove(_files):
             assert cluster[0].cli("stack", "rm", "--yes", *names).code == 0
@@ -114,5 +113,4 @@ def test_programs_observe_the_same_as_under_compose(names, nodes: int, pause: fl
         found, expected = observe(tmp_path / "stackd", names, apply, remove, pause), expecting.result()
         assert all("3 end" in str(one) and "unreachable" not in str(one) for one in expected.values()), expected
         different = {name: (expected[name], found[name]) for name in names if found[name] != expected[name]}
-        assert different.keys() == DIFFERENCES.keys() & names, f"{different}\n{cluster[0].cli('status').out}"
-        assert all(DIFFERENCES[name] in warnings[0] for name in different)
+        assert different.keys() == DIFFERENCES.intersection(names), f"{different}\n{cluster[0].cli('status').out}"

@@ -7,7 +7,7 @@ import pytest
 from stackd.base.errors import SpecErrors
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.load_context import LoadContext
+from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.stack import RestartCondition, ServiceMode
 
 
@@ -118,3 +118,21 @@ def test_built_image_has_the_name_that_compose_gives_it_and_is_never_pulled():
     containers = [service.task.container for service in load(text).services]
     assert [(one.image, one.pull_policy) for one in containers] == [("shop-app", "never"), ("own", "never"), ("a/b", "")]
     assert "spec.image.missing" in codes(load, text, syntax="docker")
+
+
+@pytest.mark.parametrize(
+    ("dialect", "services", "listed", "warning"),
+    [
+        ("compose", "app: {image: app, restart: always}", "", None),
+        ("", "app: {image: app, restart: always}", "", None),
+        ("", "app: {image: app}", "", None),
+        ("", "app: {image: app, restart: always}, setup: {image: app}", "", "services.setup: unlike under Compose"),
+        ("", "db: {image: 'postgres:16'}", "", "empty after each restart"),
+        ("compose", "app: {image: app}", "./compose.yaml:prod.yaml", None),
+        ("compose", "app: {image: app}", "compose.yaml:other.yaml", "ignores the variable COMPOSE_FILE"),
+    ],
+)
+def test_difference_from_compose_gets_a_warning_only_if_it_matters_for_the_file(dialect, services, listed, warning):
+    context = LoadContext("a/compose.yaml", "shop", DictFiles({}), {"COMPOSE_FILE": listed}, dialect=dialect)
+    loaded = load_stack(f"services: {{{services}}}".encode(), context, [FileText(b"name: shop", "a/prod.yaml")])
+    assert [warning in one.message for one in loaded.warnings] == ([True] if warning else [])
