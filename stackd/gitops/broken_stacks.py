@@ -24,6 +24,7 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
     return replace(
         snapshot,
         stacks=tuple(stack for stack in snapshot.stacks if stack.spec.name not in problems),
+        refused=(*snapshot.refused, *(stack for stack in snapshot.stacks if stack.spec.name in problems)),
         broken=(*snapshot.broken, *(BrokenStack(paths[name], name, problem) for name, problem in sorted(problems.items()))),
     )
 

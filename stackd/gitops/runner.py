@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
@@ -18,7 +18,7 @@ from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors
 from stackd.base.ids import RevisionId
 from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock, Instant
-from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
+from stackd.engine.admit.commands.sources import DEFERRAL_CODES, UNAPPROVED, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
 from stackd.engine.admit.precondition import Precondition, StalePlan
 from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait, WaitReason
@@ -42,7 +42,7 @@ are allowed).
 IMAGE_POLL_SECONDS = 5.0
 """Maximum time between polls while a commit waits for an image."""
 
-_NON_COMMIT_ERRORS = ("source.suspended", "source.not_found")
+_NON_COMMIT_ERRORS = ("source.suspended", "source.not_found", "source.changing")
 """Error codes for a deploy that was rejected because the git source is suspended or was removed, so that the commit is not
 reported as faulty.
 """
@@ -108,6 +108,10 @@ class Deployer(Protocol):
         With `adopt`, `source` takes over stacks that were deployed by hand or from another repository. The volumes
         in `abandoned` may be replaced with empty ones. Raises StackdError if the request cannot be submitted now.
         """
+        ...
+
+    async def repair(self, source: str, stacks: Container[str] | None = None, precondition: Precondition | None = None) -> None:
+        """Undo the manual changes to the source's `stacks` (None: all), without deploying a commit. Raises StackdError."""
         ...
 
     async def refused_stacks(
@@ -264,11 +268,11 @@ class SourceRunner:
                     snapshot = snapshot.without_grace()
                 if precondition is not None and precondition.commit != snapshot.label:
                     return StalePlan()
-                self._seen = snapshot.label
+                is_known, self._seen = snapshot.label == self._seen, snapshot.label
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
-                if self._awaits_image() and snapshot.label == self._waiting and not (approve_prune or adopt or abandoned):
+                if self._awaits_image() and is_known and not (approve_prune or adopt or abandoned):
                     approve_prune, adopt, abandoned = self._granted
                 self._granted = approve_prune, adopt, abandoned
                 decision = await self._propose(
@@ -354,13 +358,14 @@ class SourceRunner:
             )
             is_waiting = isinstance(reply, Rejected) and reply.code in DEFERRAL_CODES
             self._waiting = snapshot.label if is_waiting and self._waits else ""
-            if isinstance(reply, Rejected) and is_waiting:
+            if not (isinstance(reply, Rejected) and is_waiting):
+                self._accept(reply, snapshot)
+            else:
+                if force and reply.code in (UNAPPROVED, WAITING):
+                    await self._deployer.repair(self.name, None, precondition)
                 if reply.code != WAITING:
                     return SyncDecision(deploy=False)  # resubmitted on every poll until a user allows it
-                self._deployed = "" if self._awaits_image() else snapshot.label  # a window resubmits it when it opens
-                return decision
-            self._accept(reply, snapshot)
-        self._deployed = snapshot.label
+        self._deployed = "" if self._awaits_image() else snapshot.label  # a window resubmits it when it opens
         return decision
 
     def _accept(self, reply: Reply, snapshot: SourceSnapshot) -> None:

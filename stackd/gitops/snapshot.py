@@ -48,6 +48,7 @@ class SourceSnapshot:
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
+    - `refused`: those of them that have loaded, but that the cluster refuses.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
     - `cluster_file`: set if the source manages the cluster. With `accepts_losses`, a user has approved what it takes away.
@@ -73,6 +74,7 @@ class SourceSnapshot:
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None
     accepts_losses: bool = False
+    refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
 
     @cached_property

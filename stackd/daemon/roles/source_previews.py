@@ -75,7 +75,9 @@ class MirrorPreviews:
     @asynccontextmanager
     async def _open(self, source: Source) -> AsyncIterator[SnapshotProvider]:
         writer = self._writer()
-        source = replace(with_allowlist(writer.view, source), approval=None, hold=None, suspension=None, moved=False)
+        source = replace(
+            with_allowlist(writer.view, source), approval=None, hold=None, approved_content=None, suspension=None, moved=False
+        )
         async with self._locks[source.name]:
             self._readers = {name: known for name, known in self._readers.items() if name in writer.view.sources}
             known = self._readers.pop(source.name, None)  # a cancelled read may still be using its reader in a thread

@@ -58,6 +58,7 @@ from stackd.engine.admit.commands.promotion import report_candidate
 from stackd.engine.admit.commands.registries import report_tag_lookups, set_images, set_login
 from stackd.engine.admit.commands.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
 from stackd.engine.admit.commands.removal import remove_service, remove_stack
+from stackd.engine.admit.commands.repairs import repair_stacks
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
@@ -285,6 +286,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return raise_level(draft, dirty, given)
         case StageContent():
             return stage_content(draft, given)
+        case DeployRevision() if given.repairs:
+            return repair_stacks(draft, dirty, given)
         case DeployRevision():
             return (deploy_without_tasks if given.data_rollback else deploy_revision)(draft, dirty, given)
         case RemoveStack():

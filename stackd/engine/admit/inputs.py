@@ -118,6 +118,10 @@ class DeployRevision(Record):
     cluster: Annotated[ClusterChanges | None, since(7)] = None
     data_rollback: Annotated[str, since(7)] = ""
     fetch_ns: Duration = Duration(0)
+    content: str = ""
+    """The digest of what the commit says, if its source needs approvals."""
+    repairs: RevisionId = RevisionId("")
+    """If set, only manual changes to these stacks of that revision are undone."""
 
     @property
     def stack_names(self) -> tuple[str, ...]:

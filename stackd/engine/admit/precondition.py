@@ -53,7 +53,9 @@ class Precondition:
         """Return True if the plan still describes what `inputs` would do."""
         if self.subject is not None and _basis(view, self.subject) != self.basis:
             return False
-        return not self.commit or all(self._covers(one) for one in inputs if isinstance(one, DeployRevision))
+        return not self.commit or all(
+            self._covers(one) for one in inputs if isinstance(one, DeployRevision) and not one.repairs
+        )
 
     def _covers(self, given: DeployRevision) -> bool:
         """Return True if a deployment is the planned one, apart from the stacks that it leaves for later."""

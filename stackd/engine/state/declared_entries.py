@@ -56,7 +56,7 @@ def stored_entries(view: View) -> dict[str, Any]:
         "backup_targets": {one.name: replace(one, restored=()) for one in cluster.backup_targets},
         "users": {one.name: replace(one, version=0) for one in view.users.values()},
         "sources": {
-            one.name: replace(one, moved=False, suspension=None, hold=None, approval=None)
+            one.name: replace(one, moved=False, suspension=None, hold=None, approved_content=None, approval=None)
             for one in view.sources.values()
             if one.kind is SourceKind.GIT
         },

@@ -49,6 +49,7 @@ from stackd.engine.state.values import (
     SYSTEM,
     Acme,
     Approval,
+    ApprovedContent,
     Attachment,
     Availability,
     BackupPause,
@@ -441,6 +442,7 @@ class Source(Record, tag="source"):
     after: Annotated[str, since(6)] = ""
     after_time_ns: Annotated[Duration, since(6)] = Duration(0)
     manages_cluster: Annotated[bool, since(7)] = False
+    approved_content: Annotated[ApprovedContent | None, since(8)] = None
 
     @property
     def key(self) -> str:

@@ -307,6 +307,8 @@ class Wait(Record):
     until: Instant = Instant(0)
     since: Instant = Instant(0)
     image: _AwaitedImage = ""
+    approved: Annotated[str, since(8)] = ""
+    """The digest of the stack's definition, if that has been approved."""
 
     @property
     def awaited(self) -> str:
@@ -365,6 +367,13 @@ class SentNotification(Record):
     what: Annotated[str, since(6)] = ""
     stack: Annotated[str, since(6)] = ""
     source: Annotated[str, since(6)] = ""
+
+
+class ApprovedContent(Record):
+    """The `digest` of the stacks, settings and cluster file that were last approved and deployed, most recently as `commit`."""
+
+    digest: str
+    commit: str
 
 
 class SkippedFile(Record):

@@ -1,5 +1,4 @@
-"""Pure functions that split a git commit into the stacks to deploy now and those that wait for a user's approval or for a
-permitted time window.
+"""Pure functions that split a git commit into the stacks to deploy now and those that wait (see `gates`).
 
 A waiting stack is included in the deployment in its previous version. Each recorded deployment thus covers all stacks of its
 repository and can be rolled back to.
@@ -13,19 +12,17 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.base.time import Instant
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployRevision, StageContent
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.model import Source
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.store import Tables
-from stackd.engine.state.values import Approval, Wait, WaitReason
+from stackd.engine.state.values import Wait
 from stackd.engine.state.view import View
-from stackd.gitops.settings import SourceSettings, StackRules
-from stackd.gitops.windows import next_opening
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.sources.gates import Gates
 
 
 class DeployablePart(NamedTuple):
@@ -39,33 +36,30 @@ class DeployablePart(NamedTuple):
 
 
 def deployable_part(
-    view: Tables, whole: DeployRevision, prepared: PreparedStacks, settings: SourceSettings, now: Instant
+    view: Tables, whole: DeployRevision, prepared: PreparedStacks, gates: Gates
 ) -> DeployablePart | tuple[Wait, ...]:
-    """Return the part of the commit `whole` that may be deployed now, or, if there is none, only the changes that wait for
-    approval or a deploy window. A stack waits if deploying it would change it, whether or not its file has changed.
+    """Return the part of the commit `whole` that may be deployed now, or, if there is none, only the changes that wait.
+    A stack waits if deploying it would change it, whether or not its file has changed.
     """
     source, label, wanted = whole.source, whole.label, DeployablePart(whole.stacks, whole.prune)
-    if not settings.may_defer:
+    if not gates.may_defer:
         return wanted
-    owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
-    files = owned | {one.name: one.owner.file for one in wanted.stacks}
-    approval = _approval(view.sources.get(source), label)
-
-    def wait_for(name: str) -> Wait | None:
-        return wait_of(name, settings.rules_for(name, files.get(name, "")), approval, now)
 
     def new_content() -> StageContent:
         specs = tuple(row for row in prepared.specs if row.digest not in view.specs)
         return StageContent(specs=specs, blobs=tuple(row for row in prepared.blobs if row.digest not in view.blobs))
 
-    changed = changed_stacks(view, whole, new_content, lambda name: wait_for(name) is not None, Random(label))
-    waits = tuple(filter(None, map(wait_for, sorted(changed))))
+    changed = changed_stacks(view, whole, new_content, gates.is_gated, Random(label))
+    waits = gates.waits(changed)
     waiting = {wait.stack for wait in waits}
     if not waits:
         return wanted
     latest, current = latest_revision(view, source), deployed_manifests(view, source)
-    is_known = waiting & owned.keys() <= current.keys()  # manifests may be missing if they did not fit an entry
-    if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
+    owned = {name for name in waiting if source_of(view, name) == source}
+    is_known = owned <= current.keys()  # manifests may be missing if they did not fit an entry
+    # A commit that waits for an image is tried every few seconds, which must not touch its other stacks each time.
+    is_repeated = latest is not None and latest.label == label and not any(wait.image for wait in waits)
+    if not is_known or (waiting == changed and not is_repeated):
         return waits
     return DeployablePart(
         _merge(view, wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
@@ -92,21 +86,6 @@ def as_running(view: View, stack: StackManifest) -> StackManifest:
         return replace(one, spec=service.submitted.spec, settings=service.submitted.settings)
 
     return replace(stack, services=tuple(map(running, stack.services)))
-
-
-def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
-    """Return why a commit's changes to a stack may not be deployed yet (missing approval, or outside the permitted time
-    windows), or None if they may. `approval` is the commit's approval, if any.
-    """
-    if rules.needs_approval and approval is None:
-        return Wait(stack=stack, reason=WaitReason.APPROVAL)
-    opens = now if approval is not None and approval.at_once else next_opening(rules.windows, now)
-    return None if opens == now else Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))
-
-
-def _approval(source: Source | None, label: str) -> Approval | None:
-    approval = source.approval if source is not None else None
-    return approval if approval is not None and approval.commit == label else None
 
 
 def _merge(

@@ -5,7 +5,7 @@ becomes one recorded deployment (a revision).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -39,9 +39,12 @@ from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deplo
 from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
 from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
 from stackd.manager.sources.cluster_file.losses import commit_losses
+from stackd.manager.sources.content_digests import commit_digest, stack_digest
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.manager.sources.gates import Gates
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.promotion import promoted_digests
+from stackd.manager.sources.repairs import repair_command
 from stackd.manager.sources.reserved_claims import reserved_claims
 from stackd.manager.sources.stack_drafts import StackDrafts
 from stackd.spec.key_positions import KeyPosition, key_positions
@@ -73,13 +76,14 @@ async def _replicate_nothing(contents: Collection[str]) -> None:
 
 class Deployment(NamedTuple):
     """The command that deploys a commit, with the contents that it refers to and the changes that have to wait. `changed` has
-    the stacks of the command whose definitions may be new.
+    the stacks of the command whose definitions may be new, and `whole` is the command as if nothing had to wait.
     """
 
     prepared: PreparedStacks
     command: DeployRevision
     waits: tuple[Wait, ...]
     changed: tuple[StackManifest, ...]
+    whole: DeployRevision
     cluster: ClusterDraft | None = None
 
 
@@ -130,21 +134,43 @@ class SourceDeployer:
         abandoned: Collection[str] = (),
         precondition: Precondition | None = None,
     ) -> DeployResult:
-        if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
+        if code := deferral_code(self._writer.view.sources.get(source), snapshot.label, self._content(source, snapshot)):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
         drafted = await self.draft(source, snapshot, prune, now, adopt=adopt, abandoned=abandoned)
         if isinstance(drafted, DeployResult):
             return drafted
-        if awaited := await self._awaited_images(source, drafted, now):
+        if not snapshot.settings.skips_errors and (awaited := await self._awaited_images(source, drafted, now)):
             return DeployResult(_waiting(WAITING), (*awaited, *drafted.waits))
         if not snapshot.accepts_losses and (losses := await self.losses(drafted)):
             message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
             return DeployResult(Rejected(code="cluster.file.held", message=message, hint=hint))
         await self._replicate(self._new_contents(drafted.prepared))
         reply = await deploy(ConditionalWriter(self._writer, precondition), drafted.prepared, drafted.command, drafted.changed)
-        await self._tags.record(drafted.prepared.lookups)
+        late = {one.image for one in drafted.waits if one.image}
+        await self._tags.record([one for one in drafted.prepared.lookups if one.image not in late])
+        if late and isinstance(reply, Rejected) and not await self._is_refused(drafted.prepared, drafted.whole):
+            reply = _waiting(WAITING)  # the rest of the commit needs a stack that waits
         return DeployResult(reply, drafted.waits)
+
+    async def repair(self, source: str, stacks: Container[str] | None = None, precondition: Precondition | None = None) -> None:
+        if (command := repair_command(self._writer.view, source, stacks)) is not None:
+            await ConditionalWriter(self._writer, precondition).execute(command)
+
+    def _content(self, name: str, snapshot: SourceSnapshot) -> str:
+        """Return the digest of a commit's content if its source needs approvals, or else ""."""
+        if (source := self._writer.view.sources.get(name)) is None or not source.needs_approval:
+            return ""
+        return commit_digest(snapshot, self._sealer, promoted_digests(self._writer, name, snapshot.label, keeps_own=False))
+
+    def _gates(self, source: str, snapshot: SourceSnapshot, changed: PreparedStacks, now: Instant) -> Gates:
+        view, stacks = self._writer.view, {one.spec.name: one for one in snapshot.stacks}
+
+        def digest_of(name: str) -> str:
+            return stack_digest(stacks[name], self._sealer) if name in stacks else "removed"
+
+        late = image_waits(view, source, changed, changed.manifests, now, by_stack=True)
+        return Gates(view, source, snapshot, now, digest_of, late if snapshot.settings.skips_errors else ())
 
     async def losses(self, drafted: Deployment) -> list[str]:
         """Return what a commit's cluster file would take away, also from the stacks of other sources."""
@@ -167,8 +193,10 @@ class SourceDeployer:
         waits = image_waits(self._writer.view, source, drafted.prepared, drafted.changed, now)
         if all(one.since for one in waits):
             return waits
-        refused = await self._off_loop(refused_stacks, self._writer.store.fork(), drafted.prepared, drafted.command)
-        return () if refused else waits
+        return () if await self._is_refused(drafted.prepared, drafted.command) else waits
+
+    async def _is_refused(self, prepared: PreparedStacks, command: DeployRevision) -> bool:
+        return bool(await self._off_loop(refused_stacks, self._writer.store.fork(), prepared, command))
 
     async def draft(
         self,
@@ -192,8 +220,7 @@ class SourceDeployer:
             return DeployResult(refusal)
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
         view, prepared = self._writer.view, drafts.completed_with(changed)
-        whole = DeployablePart(prepared.manifests, prune)
-        command = DeployRevision(
+        whole = DeployRevision(
             label=snapshot.label,
             source=source,
             stacks=prepared.manifests,
@@ -202,9 +229,11 @@ class SourceDeployer:
             adopt=adopt,
             ignored_keys=drafts.ignored,
             environment=deploy_environment(view, specs, snapshot.settings.environment),
+            content=self._content(source, snapshot),
         )
-        found = deployable_part(self._writer.store.view, command, prepared, snapshot.settings, now)
-        waits, part = found.waits if isinstance(found, DeployablePart) else found, whole if self._is_dry_run else found
+        found = deployable_part(self._writer.store.view, whole, prepared, self._gates(source, snapshot, changed, now))
+        waits = found.waits if isinstance(found, DeployablePart) else found
+        part = DeployablePart(prepared.manifests, prune) if self._is_dry_run else found
         if not isinstance(part, DeployablePart):
             return DeployResult(_waiting(WAITING), waits)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
@@ -216,14 +245,14 @@ class SourceDeployer:
         skipped = sorted({*kept, *(one.name for one in snapshot.broken)}) if is_tracked(view, source) else kept
         waiting = {wait.stack for wait in part.waits}
         command = replace(
-            command,
+            whole,
             stacks=(*part.stacks, *(as_running(view, deployed[name]) for name in kept if name in deployed)),
             prune=part.prune,
             author=snapshot.author,
             subject=snapshot.subject,
             fetch_ns=snapshot.fetch_ns,
             places=tuple(self._places(snapshot, changed)),
-            left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
+            left=(*sorted(waiting), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
         )
@@ -232,7 +261,9 @@ class SourceDeployer:
                 replace(command, cluster=cluster.changes),
                 replace(prepared, blobs=(*prepared.blobs, *cluster.blobs)),
             )
-        return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting), cluster)
+        return Deployment(
+            prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting), whole, cluster
+        )
 
     async def _violations(self, source: str, snapshot: SourceSnapshot, drafts: StackDrafts) -> list[Violation]:
         changed = {one.name for one in drafts.changed.manifests}
@@ -249,8 +280,8 @@ class SourceDeployer:
     async def refused_stacks(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
     ) -> Mapping[str, Problem]:
-        view = self._writer.view
-        if not self._is_dry_run and deferral_code(view.sources.get(source), snapshot.label):
+        view, content = self._writer.view, self._content(source, snapshot)
+        if not self._is_dry_run and deferral_code(view.sources.get(source), snapshot.label, content):
             return {}
         cluster, files = await self._draft_cluster(source, snapshot)
         problems: dict[str, Problem] = {}
@@ -273,6 +304,7 @@ class SourceDeployer:
             adopt=adopt,
             ignored_keys=drafts.ignored,
             environment=deploy_environment(view, specs, snapshot.settings.environment),
+            content=content,
         )
         store = self._writer.store if cluster is None else cluster.after
         copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()

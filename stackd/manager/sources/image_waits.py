@@ -18,11 +18,11 @@ from stackd.spec.stack import UpdateConfig
 
 
 def image_waits(
-    view: View, name: str, prepared: PreparedStacks, stacks: Iterable[StackManifest], now: Instant
+    view: View, name: str, prepared: PreparedStacks, stacks: Iterable[StackManifest], now: Instant, *, by_stack: bool = False
 ) -> tuple[Wait, ...]:
     """Return a wait for each missing image that `stacks` of the source `name` begin to use, or () once all deadlines have
     passed or a user has ended the wait with `approve --now`. Deadlines are stored, so that a new leader or commit doesn't
-    extend them.
+    extend them. With `by_stack`, each stack's wait ends by itself.
     """
     source, status, cluster = view.sources.get(name), view.source_statuses.get(name), view.cluster
     missing = {one.image for one in prepared.lookups if one.is_missing}
@@ -42,7 +42,8 @@ def image_waits(
         for (stack, image), allowed in deadlines.items()
     )
     waived_at = source.approval.at if source.approval is not None and source.approval.at_once else 0
-    return waits if any(now < one.until and not 0 < one.since < waived_at for one in waits) else ()
+    waiting = {one.stack for one in waits if now < one.until and not 0 < one.since < waived_at}
+    return tuple(one for one in waits if one.stack in waiting or (waiting and not by_stack))
 
 
 def _deployed_images(view: View, stack: str) -> set[str]:

@@ -302,7 +302,7 @@ def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[s
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield f"the source is suspended until `stackd source resume {source.name}`"
-    if code := deferral_code(source, label):
+    if code := deferral_code(source, label, deployment.command.content):
         yield {HELD: "the source was rolled back from this commit", UNAPPROVED: "the commit waits for an approval"}[code]
     yield from map(_describe_wait, deployment.waits)
 
@@ -310,4 +310,6 @@ def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[s
 def _describe_wait(wait: Wait) -> str:
     if wait.reason is WaitReason.APPROVAL:
         return f"{wait.stack} waits for an approval"
+    if wait.reason is not WaitReason.WINDOW:
+        return f"{wait.stack} waits for {wait.awaited}"
     return f"{wait.stack} waits for its deployment window ({rfc3339(wait.until) or 'never open'})"

@@ -83,9 +83,9 @@ def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
     return pending.label if pending is not None and not (requested and requested == commit) else commit
 
 
-def promoted_digests(writer: Writer, name: str, commit: str) -> FixedDigest:
+def promoted_digests(writer: Writer, name: str, commit: str, *, keeps_own: bool = True) -> FixedDigest:
     """Return the image digests that the git source `name` must use for `commit`. They come from its own earlier deployment of
-    that commit, or else from the upstream source (`--after`).
+    that commit (`keeps_own`), or else from the upstream source (`--after`).
     """
     view, source = writer.view, writer.view.sources.get(name)
     upstream = view.sources.get(source.after) if source is not None else None
@@ -94,7 +94,7 @@ def promoted_digests(writer: Writer, name: str, commit: str) -> FixedDigest:
     _, tested, pending = promotion_of(view, source, writer.deadline_time())
     passed = promotable_commits(view, source, writer.deadline_time()).get(commit)
     ran = next((row for row in (tested, pending, passed) if row is not None and row.label == commit), None)
-    own = latest_revision(view, name)
+    own = latest_revision(view, name) if keeps_own else None
     by_service = _digests(view, ran, upstream.suffix)
     by_image = {image: digest for (_, _, image), digest in sorted(by_service.items()) if digest}
     kept = _digests(view, own if own is not None and own.label == commit else None, source.suffix)

@@ -73,6 +73,12 @@ class PlannedSource:
         provider = PromotedCommits(self.name, self, self.manager.writer, 30 * SECOND) if follows else self
         await SourceRunner(self.name, provider, deployer, VirtualClock()).sync_now(**options)
 
+    def images(self) -> dict[str, str]:
+        """Return the image of the service `web` in each of the source's stacks."""
+        view = self.manager.view
+        webs = (view.service_named(f"{row.name}_web") for row in view.stacks.values() if row.owner.source == self.name)
+        return {web.stack: view.specs[web.spec].spec.container.image for web in webs if web is not None}
+
     async def plan(self, *, values: bool = True):
         return await self.planner.plan(PlanSourceRequest(source=self.name), values=values)
 

@@ -24,7 +24,13 @@ from stackd.engine.admit.commands.previews import check_preview_hosts, check_pre
 from stackd.engine.admit.commands.promotion import inherited_problem
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
-from stackd.engine.admit.commands.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
+from stackd.engine.admit.commands.sources import (
+    approver_of,
+    check_source_may_deploy,
+    hold_source,
+    record_approved_content,
+    reverts_on_failure,
+)
 from stackd.engine.admit.commands.stack_objects import StackObjects, check_externals, check_networks, with_contents
 from stackd.engine.admit.commands.update_order import may_wait, would_interrupt_job
 from stackd.engine.admit.commands.volumes import record_volume_locations
@@ -95,6 +101,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     check_environment(draft, given)
     deployment = write_stacks(draft, dirty, given)
     hold_source(draft, given)
+    record_approved_content(draft, given)
     if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
@@ -234,7 +241,7 @@ class _Deployment:
         self._draft = draft
         self._dirty = dirty
         self._given = given
-        self.revision_id = RevisionId(draft.new_id())
+        self.revision_id = given.repairs or RevisionId(draft.new_id())
         self.rights = HostAccessChecker(draft, given.principal, given.role)
         self.services: list[ServiceId] = []
         self.written: list[Service] = []

@@ -37,6 +37,7 @@ from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
+    ApprovedContent,
     Hold,
     NotificationSettings,
     PrincipalKind,
@@ -90,6 +91,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         signers=given.source.signers if given.with_credentials or before is None else before.signers,
         approval=before.approval if before is not None else None,
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
+        approved_content=before.approved_content if before is not None and not has_moved else None,
         new_names=before is None or before.new_names,
     )
     if source.manages_cluster:
@@ -128,7 +130,7 @@ def _as_managing(view: View, source: Source, before: Source | None) -> Source:
         message = "a source that manages the cluster needs approvals or signers, and cannot follow another source"
         raise Refusal("cluster.file.source", message, "use `--approval manual` or `--signers FILE`, without --after")
     is_same = before is not None and before.manages_cluster and not _location_changed(before, source)
-    return source if is_same else msgspec.structs.replace(source, approval=None)
+    return source if is_same else msgspec.structs.replace(source, approved_content=None, approval=None)
 
 
 def _release_entries(draft: Draft) -> None:
@@ -225,14 +227,32 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def deferral_code(source: Source | None, commit: str) -> str:
-    """Return the code from DEFERRAL_CODES that explains why a commit is not deployed yet, or "" if it may be deployed."""
+def deferral_code(source: Source | None, commit: str, content: str = "") -> str:
+    """Return the code from DEFERRAL_CODES that explains why a commit is not deployed yet, or "" if it may be deployed. It needs
+    no approval if the digest of its `content` is the one that was last approved and deployed.
+    """
     if source is None:
         return ""
     if source.hold is not None and source.hold.commit == commit:
         return HELD
     is_approved = source.approval is not None and source.approval.commit == commit
-    return UNAPPROVED if source.needs_approval and not is_approved else ""
+    known = source.approved_content
+    is_known = known is not None and (known.commit == commit or known.digest == content)
+    return UNAPPROVED if source.needs_approval and not (is_approved or is_known) else ""
+
+
+def record_approved_content(draft: Draft, given: DeployRevision) -> None:
+    """Remember what a source has just deployed, so that a commit which says the same needs no approval."""
+    source = draft.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    if source is not None:
+        content = ApprovedContent(digest=given.content, commit=given.label) if given.content else None
+        draft.put(msgspec.structs.replace(source, approved_content=content))
+
+
+def check_not_suspended(source: Source | None) -> None:
+    if source is not None and source.suspension is not None:
+        hint = f"run `stackd source resume {source.name}` to resume it"
+        raise Refusal("source.suspended", f'source "{source.name}" is suspended', hint)
 
 
 def check_source_may_deploy(view: View, given: DeployRevision) -> None:
@@ -240,13 +260,8 @@ def check_source_may_deploy(view: View, given: DeployRevision) -> None:
     approved or promoted.
     """
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
-    if source is not None and source.suspension is not None:
-        raise Refusal(
-            "source.suspended",
-            f'source "{given.source}" is suspended',
-            f"run `stackd source resume {given.source}` to resume it",
-        )
-    if code := deferral_code(source, given.label):
+    check_not_suspended(source)
+    if code := deferral_code(source, given.label, given.content):
         raise Refusal(code, f"deployment of {given.label} is deferred")
     if source is not None and source.after and promotion_of(view, source, view.now).commit != given.label:
         raise Refusal(UNPROMOTED, f"deployment of {given.label} waits for source {source.after}")

@@ -58,3 +58,33 @@ def test_commit_that_would_be_refused_says_so_at_once():
             await source.push({"shop.yaml": app("app:2", "secrets: [nowhere]") + "secrets: {nowhere: {external: true}}"})
 
     play(story)
+
+
+def test_late_image_holds_only_its_own_stack_with_skip_stack():
+    async def story(manager):
+        source = await with_missing_image(manager)
+        await source.push({".stackd.yaml": "on_error: skip-stack", "shop.yaml": app("app:2"), "blog.yaml": app("blog:1")})
+        await source.push({"blog.yaml": app("blog:2")})
+        assert source.images() == {"shop": "app:1", "blog": "blog:2"}
+        await asyncio.sleep(400)
+        manager.registry_errors["blog:3"] = "missing"
+        await source.push({"blog.yaml": app("blog:3")})
+        await asyncio.sleep(201)
+        await source.sync()
+        assert source.images() == {"shop": "app:2", "blog": "blog:2"}
+
+    play(story)
+
+
+def test_stack_that_needs_the_new_network_of_a_stack_with_a_late_image_waits_too():
+    async def story(manager):
+        source = await with_missing_image(manager)
+        shop = app("app:2", "networks: [api]") + "networks: {api: {}}"
+        blog = app("blog:1", "networks: [shop_api]") + "networks: {shop_api: {external: true}}"
+        await source.push({".stackd.yaml": "on_error: skip-stack", "shop.yaml": shop, "blog.yaml": blog})
+        assert source.images() == {"shop": "app:1"}
+        manager.registry_errors.clear()
+        await source.sync()
+        assert source.images() == {"shop": "app:2", "blog": "blog:1"}
+
+    play(story)

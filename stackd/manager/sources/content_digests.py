@@ -1,0 +1,26 @@
+"""Digests of what a commit says, which tell whether another commit says the same. They are keyed, as stacks have secrets."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from stackd.base.records import encode
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.image_tags import FixedDigest, no_fixed_digest
+from stackd.spec.load import LoadedStack
+
+
+def stack_digest(stack: LoadedStack, sealer: SecretSealer, images: FixedDigest = no_fixed_digest) -> str:
+    """Hash a stack with all files that it refers to, and with the digests that a promotion dictates for its `images`."""
+    fixed = [images(stack.spec.name, one.name, one.task.container.image) for one in stack.spec.services]
+    return sealer.secret_digest(b"stack" + encode((stack.file, stack.spec, fixed)))
+
+
+def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedDigest) -> str:
+    """Hash a commit's stacks, settings and cluster file. It makes no difference which stacks the cluster has refused."""
+    stacks = {one.name: "" for one in snapshot.broken}
+    stacks |= {one.spec.name: stack_digest(one, sealer, images) for one in (*snapshot.stacks, *snapshot.refused)}
+    settings = repr(replace(snapshot.settings, positions={}))
+    cluster = sorted(snapshot.cluster_file.files.items()) if snapshot.cluster_file is not None else None
+    return sealer.secret_digest(b"commit" + encode((sorted(stacks.items()), settings, cluster)))

@@ -1,0 +1,36 @@
+"""Undoes manual changes to a source's stacks without deploying a commit. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.engine.state.view import View
+from stackd.manager.sources.approvals import as_running, deployed_manifests
+
+
+def repair_command(view: View, source: str, stacks: Container[str] | None = None) -> DeployRevision | None:
+    """Return the command that restores the deployed definitions of `stacks` (None: all), or None if none was changed by hand.
+    They count as `left`, so no job runs and no release is retried.
+    """
+    deployed = (one for one in deployed_manifests(view, source).values() if stacks is None or one.name in stacks)
+    drifted = [one for one in deployed if _has_drifted(view, one)]
+    if not drifted or (latest := latest_revision(view, source)) is None:
+        return None
+    return DeployRevision(
+        label=latest.label,
+        source=source,
+        stacks=tuple(as_running(view, one) for one in drifted),
+        principal=Principal(kind=PrincipalKind.SOURCE, name=source),
+        left=tuple(one.name for one in drifted),
+        repairs=latest.id,
+    )
+
+
+def _has_drifted(view: View, stack: StackManifest) -> bool:
+    services = [row for row in view.services_of_stack(stack.name) if not (row.removing or row.one_off)]
+    defined = {f"{stack.name}_{one.name}" for one in stack.services}
+    return any(row.override for row in services) or {row.name for row in services} != defined
