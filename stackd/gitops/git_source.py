@@ -12,7 +12,7 @@ import re
 import time
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from stackd.base.errors import Position, Problem, StackdError
@@ -89,6 +89,7 @@ class GitSource:
         self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
+        self._repository_name = remote.name
         self._git = MergingMirror(home, remote, credentials)
         self._new_reader = partial(StackReader, environment, new_names=new_names)
         self._reader = self._new_reader(named_environment=named_environment)
@@ -197,9 +198,27 @@ class GitSource:
 
     def _snapshot_from(self, reading: ReadResult, entries: Mapping[str, TreeEntry], commit: Commit) -> SourceSnapshot:
         warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))
-        return self._with_commit(
-            replace(reading.snapshot(commit.id), warnings=warnings, stacks_of=partial(self._stacks_of, entries)), commit
+        snapshot = replace(
+            reading.snapshot(commit.id),
+            warnings=warnings,
+            stacks_of=partial(self._stacks_of, entries),
+            names_at=cache(partial(self._names_at, entries)),
         )
+        return self._with_commit(snapshot, commit)
+
+    def _names_at(self, entries: Mapping[str, TreeEntry], path: str, environment: NamedEnvironment) -> set[str]:
+        """Return the names of the stacks below `path`. A stack with errors counts under the name that its path gives it."""
+        reader, store = self._new_reader(named_environment=environment, new_names=True), self._mount_store
+        with self._git.blobs() as blobs:
+            tree = GitTree(entries, blobs, path, MountPacker(store) if store else None)
+            try:
+                found = reader.read(tree, posixpath.basename(path) or self._repository_name)
+            except StackdError as error:
+                if error.code != "source.unreadable":
+                    raise
+                return set()  # the commit doesn't have that directory
+        names = {one.path: one.name + environment.suffix for one in found.files}
+        return set((names | {one.file: one.spec.name for one in found.stacks}).values())
 
     def _stacks_of(self, entries: Mapping[str, TreeEntry], environment: NamedEnvironment) -> tuple[LoadedStack, ...]:
         """Read a tree for another environment. Its reader is taken out meanwhile, because it is not thread-safe."""

@@ -31,8 +31,7 @@ class Remote:
 
     @property
     def name(self) -> str:
-        """Return the repository name from the URL."""
-        return re.split(r"[/:]", self.url.rstrip("/"))[-1].removesuffix(".git")
+        return repository_name(self.url)
 
     def local_directories(self) -> tuple[str, ...]:
         """Return the paths to mark as `safe.directory` for a local repository, which may be owned by another user."""
@@ -40,6 +39,11 @@ class Remote:
             return ()
         path = self.url.removeprefix("file://").rstrip("/")
         return path, posixpath.join(path, ".git")
+
+
+def repository_name(url: str) -> str:
+    """Return the last part of a repository's URL or path, without `.git`."""
+    return re.split(r"[/:]", url.rstrip("/"))[-1].removesuffix(".git")
 
 
 def validate_remote(url: str, *, allow_local: bool) -> Remote:

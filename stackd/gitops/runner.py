@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping, Set
 from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
@@ -24,7 +24,7 @@ from stackd.engine.admit.precondition import Precondition, StalePlan
 from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait, WaitReason
 from stackd.gitops.broken_stacks import skipped_error, without_stacks
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
-from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
+from stackd.gitops.sync import SyncDecision, decide, hidden_stacks, move_warning
 
 _log = logging.getLogger(__name__)
 
@@ -91,6 +91,10 @@ class Deployer(Protocol):
         """
         ...
 
+    async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: Set[str]) -> Mapping[str, str]:
+        """Return the other source to which the commit gives a stack, for those of the `missing` ones that have one."""
+        ...
+
     async def deploy(
         self,
         source: str,
@@ -140,6 +144,10 @@ async def select_stacks(
     plan` use this. If the commit is deployed already, `settled` has the stacks that were skipped then. Raises SpecErrors.
     """
     owned = deployer.owned_stacks(source)
+    missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
+    if missing and (moved := await deployer.moved_stacks(source, snapshot, missing)):
+        owned = {name: file for name, file in owned.items() if name not in moved}
+        snapshot = replace(snapshot, warnings=(*map(move_warning, moved, moved.values()), *snapshot.warnings))
     if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
         if not snapshot.settings.skips_errors:
             raise SpecErrors(hidden.values())
@@ -269,7 +277,7 @@ class SourceRunner:
                 if precondition is not None and precondition.commit != snapshot.label:
                     return StalePlan()
                 is_known, self._seen = snapshot.label == self._seen, snapshot.label
-                self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
+                self._warnings = _warnings_of(snapshot)
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
                 if self._awaits_image() and is_known and not (approve_prune or adopt or abandoned):
@@ -343,7 +351,7 @@ class SourceRunner:
         )
         if {one.name for one in self._broken} - {one.name for one in snapshot.broken}:
             self._deployed = ""  # a stack can be deployed now, for example because its external network was created
-        self._broken, self._skipped = snapshot.broken, _skipped_files(snapshot)
+        self._broken, self._skipped, self._warnings = snapshot.broken, _skipped_files(snapshot), _warnings_of(snapshot)
         now, opens = self._clock.now(), self._next_opening()
         if opens is not None and opens <= now:
             self._waits, self._deployed = (), ""
@@ -494,6 +502,10 @@ class SourceRunners:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _warnings_of(snapshot: SourceSnapshot) -> tuple[str, ...]:
+    return tuple(map(_format_warning, snapshot.warnings[:MAX_WARNINGS]))
 
 
 def _skipped_files(snapshot: SourceSnapshot) -> tuple[SkippedFile, ...]:

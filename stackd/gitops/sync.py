@@ -73,6 +73,11 @@ def _unrecognized_file(name: str, file: str, snapshot: SourceSnapshot) -> str:
     )
 
 
+def move_warning(stack: str, source: str) -> Problem:
+    message = f"the stack {stack} has moved to source {source}, and keeps running as it is"
+    return Problem("source.stack.moved", message, hint=f"run `stackd sync {source} --adopt`", severity="warning")
+
+
 def decide(
     owned: Mapping[str, str], snapshot: SourceSnapshot, *, approve_prune: bool = False, has_moved: bool = False
 ) -> SyncDecision:

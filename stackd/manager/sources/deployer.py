@@ -5,7 +5,7 @@ becomes one recorded deployment (a revision).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -43,6 +43,7 @@ from stackd.manager.sources.content_digests import commit_digest, stack_digest
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.gates import Gates
 from stackd.manager.sources.image_waits import image_waits
+from stackd.manager.sources.moves import moved_stacks
 from stackd.manager.sources.promotion import promoted_digests
 from stackd.manager.sources.repairs import repair_command
 from stackd.manager.sources.reserved_claims import reserved_claims
@@ -122,6 +123,9 @@ class SourceDeployer:
     def has_moved(self, source: str) -> bool:
         row = self._writer.view.sources.get(source)
         return row is not None and row.moved
+
+    async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: Set[str]) -> Mapping[str, str]:
+        return await moved_stacks(self._writer.view, source, snapshot, missing, self._off_loop)
 
     async def deploy(
         self,

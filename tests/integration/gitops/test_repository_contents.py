@@ -20,6 +20,7 @@ from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.remote import validate_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.worktree import worktree
+from stackd.spec.named_environment import NO_ENVIRONMENT
 from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")
@@ -284,3 +285,9 @@ def test_bind_mounted_files_pack_to_the_same_archive_from_a_git_working_tree_and
     packer = worktree(repository.path, store).files("shop").packer
     assert packer is not None
     assert packer.pack("html") == (mount.content, mount.size_bytes)
+
+
+def test_commit_lists_the_stacks_of_another_directory_even_if_they_have_errors(repository: Repository, mirrors: Path) -> None:
+    repository.commit({"apps/blog.yaml": a_stack_file(), "tools/shop.yaml": a_stack_file(), "tools/mail.yaml": WITH_CONFIG})
+    snapshot = asyncio.run(a_source(repository, mirrors, "apps").snapshot())
+    assert [snapshot.names_at(path, NO_ENVIRONMENT) for path in ("tools", "gone")] == [{"shop", "mail"}, set()]

@@ -109,12 +109,18 @@ class PlannedSource:
         source = self.manager.view.sources.get(self.name)
         environment = NamedEnvironment(source.environment, source.suffix)
 
-        def read(selected):
-            return StackReader(self.variables, named_environment=selected).read(text_tree(files, MountPacker(self)), "ops")
+        def read(selected, path=source.path):
+            return StackReader(self.variables, named_environment=selected).read(
+                text_tree(files, MountPacker(self), path), "ops"
+            )
 
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
-        return replace(read(environment).snapshot(label), stacks_of=lambda other: read(other).stacks)
+        return replace(
+            read(environment).snapshot(label),
+            stacks_of=lambda other: read(other).stacks,
+            names_at=lambda path, other: read(other, path).snapshot(label).stack_names(),
+        )
 
     async def _replicate(self, contents) -> None:
         """Replicate mounted files, which takes nothing with one manager."""
@@ -130,9 +136,9 @@ class TextBlobs:
         return map(self.read, object_ids)
 
 
-def text_tree(files: dict[str, str], packer: MountPacker | None = None) -> GitTree:
+def text_tree(files: dict[str, str], packer: MountPacker | None = None, root: str = "") -> GitTree:
     """Return the tree of a commit with these files, without git."""
-    return GitTree({path: TreeEntry("100644", text, len(text)) for path, text in files.items()}, TextBlobs(), "", packer)
+    return GitTree({path: TreeEntry("100644", text, len(text)) for path, text in files.items()}, TextBlobs(), root, packer)
 
 
 def app(image: str = "app:1", more: str = "") -> str:

@@ -67,6 +67,9 @@ class MemoryCluster:
     def has_moved(self, source: str) -> bool:
         return self.moved
 
+    async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: object) -> dict[str, str]:
+        return {}
+
     async def deploy(
         self,
         source: str,

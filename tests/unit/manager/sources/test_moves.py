@@ -1,0 +1,48 @@
+"""A commit moves a stack from the directory of one source to that of another."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.errors import StackdError
+from tests.support.builders.live_manager import play
+from tests.support.builders.planned_source import PlannedSource, app
+
+SHOP = app(more="volumes: ['data:/data'], x-stackd: {executor: container}") + "volumes: {data: {}}"
+OTHER = app(more="x-stackd: {executor: container}")
+
+
+async def moved(manager, location):
+    """Deploy `apps/shop.yaml`, and commit its move to the source `tools`."""
+    old = await PlannedSource(manager, "apps").add("https://git.example.org/ops.git", path="apps", allowed=())
+    new = await PlannedSource(manager, "tools").add(location, path="tools", allowed=())
+    await old.push({"apps/shop.yaml": SHOP, "apps/blog.yaml": OTHER})
+    old.commit({"apps/shop.yaml": None, "tools/shop.yaml": SHOP})
+    new.commit(old.files)
+    return old, new
+
+
+def test_moved_stack_keeps_its_tasks_until_and_after_its_adoption():
+    async def story(manager):
+        old, new = await moved(manager, "git@git.example.org:ops")
+        tasks = manager.tasks("shop_web")
+        assert "stackd sync tools --adopt" in (await old.plan()).warnings[0].hint
+        await old.sync(approve_prune=True)
+        assert "stackd sync tools --adopt" in manager.view.source_statuses["apps"].warnings[0]
+        with pytest.raises(StackdError, match='belongs to source "apps"'):
+            await new.sync()
+        await new.sync(adopt=True)
+        await old.push({})
+        assert (list(new.images()), manager.tasks("shop_web")) == (["shop"], tasks)
+        assert not manager.view.source_statuses["apps"].warnings
+
+    play(story)
+
+
+def test_source_of_another_repository_does_not_keep_a_stack_from_being_removed():
+    async def story(manager):
+        old, _ = await moved(manager, "https://git.example.org/other.git")
+        await old.push({})
+        assert "shop" not in manager.view.stacks
+
+    play(story)
