@@ -307,8 +307,9 @@ class Wait(Record):
     until: Instant = Instant(0)
     since: Instant = Instant(0)
     image: _AwaitedImage = ""
-    approved: Annotated[str, since(8)] = ""
-    """The digest of the stack's definition, if that has been approved."""
+    definition: Annotated[str, since(8)] = ""
+    """The digest of the stack's waiting definition, or "" if the whole commit waits."""
+    is_approved: Annotated[bool, since(8)] = False
 
     @property
     def awaited(self) -> str:

@@ -36,7 +36,7 @@ class Gates:
         for wait in images:
             self._images.setdefault(wait.stack, []).append(wait)
         status = view.source_statuses.get(source)
-        self._approved = {one.stack: one.approved for one in (status.waits if status else ()) if one.approved}
+        self._approved = {one.stack: one.definition for one in (status.waits if status else ()) if one.is_approved}
 
     @property
     def may_defer(self) -> bool:
@@ -48,7 +48,9 @@ class Gates:
 
     def waits(self, changed: Iterable[str]) -> tuple[Wait, ...]:
         """Return what the `changed` stacks wait for."""
-        return tuple(wait for stack in sorted(changed) for wait in self._own_waits(stack))
+        return tuple(
+            replace(wait, definition=self._digest_of(stack)) for stack in sorted(changed) for wait in self._own_waits(stack)
+        )
 
     def _own_waits(self, stack: str) -> list[Wait]:
         """Return a stack's waits at its first closed gate. They carry its approval past the commits for other stacks."""
@@ -62,4 +64,4 @@ class Gates:
         opens = self._now if approval is not None and approval.at_once else next_opening(rules.windows, self._now)
         window = Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))
         waits = self._images.get(stack, []) if opens == self._now else [window]
-        return [replace(one, approved=self._digest_of(stack) if rules.needs_approval else "") for one in waits]
+        return [replace(one, is_approved=rules.needs_approval) for one in waits]
