@@ -190,13 +190,16 @@ class GitMirror:
 
         The result is empty if `known` is not an ancestor of `present` within MAX_HISTORY_DEPTH commits.
         """
-        header = (await self._run("cat-file", "commit", present)).partition(b"\n\n")[0]
-        parents = [line[len("parent ") :].decode() for line in header.splitlines() if line.startswith(b"parent ")]
-        if parents[:1] in ([], [known]):
+        if (await self.parents_of(present))[:1] in ([], [known]):
             return []
         line = _parse_log(await self._remote_log(wanted, MAX_HISTORY_DEPTH, "--first-parent", *_LOG_OPTIONS))
         indexes = {commit.id: index for index, commit in enumerate(line)}
         return line[indexes[present] + 1 : indexes[known]] if indexes.keys() >= {present, known} else []
+
+    async def parents_of(self, commit: str) -> list[str]:
+        """Return the parents of a fetched commit, without contacting the remote."""
+        header = (await self._run("cat-file", "commit", commit)).partition(b"\n\n")[0]
+        return [line[len("parent ") :].decode() for line in header.splitlines() if line.startswith(b"parent ")]
 
     async def parents(self, wanted: str) -> dict[str, list[str]]:
         """Return the parents of the last MAX_GRAPH_DEPTH commits of the remote ref `wanted`."""

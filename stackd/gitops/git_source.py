@@ -18,7 +18,7 @@ from pathlib import Path
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import SkippedCommit
-from stackd.gitops.ancestry import CommitGraph
+from stackd.gitops.ancestry import CommitGraph, descends_from
 from stackd.gitops.cluster_file import with_cluster_file
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
@@ -190,7 +190,18 @@ class GitSource:
                 for one in reversed(others)
             )
 
-        return replace(snapshot, author=commit.author, subject=commit.subject, skipped_commits=skipped_commits)
+        graph: dict[str, list[str]] = {}
+
+        async def has_ancestor(other: str) -> bool:
+            if other in await self._git.parents_of(commit.id):
+                return True
+            if commit.id not in graph:  # a commit that waits is asked about at every poll
+                graph.update(await self._git.parents(self._wanted))
+            return descends_from(graph, commit.id, other)
+
+        return replace(
+            snapshot, author=commit.author, subject=commit.subject, descends_from=has_ancestor, skipped_commits=skipped_commits
+        )
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
         entries = await self._git.tree(commit.id)

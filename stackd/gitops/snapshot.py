@@ -46,6 +46,7 @@ class SourceSnapshot:
     - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
     - `settings`: the deploy settings from its `.stackd.yaml`.
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
+    - `descends_from`: tells whether a given commit is among this one's recent ancestors. None for a directory.
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
@@ -76,6 +77,7 @@ class SourceSnapshot:
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None
     accepts_losses: bool = False
+    descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
 

@@ -36,11 +36,13 @@ from stackd.engine.state.values import Availability, Principal, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl
+from stackd.manager.control.held_losses import check_may_prune
 from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
+from stackd.manager.sources.handlers import check_may_resume
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.plan_text import outline
 from stackd.manager.sources.planner import SourcePlanner
@@ -126,6 +128,8 @@ class ActionHandlers:
         plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, approve_prune=prunes), caller)
 
         async def write() -> None:
+            if prunes:
+                await check_may_prune(self._writer.view, self._sources, name, caller)
             records = sync_actions(self._writer.view, SyncRequest(source=name, approve_prune=prunes), caller.principal)
             await ConditionalWriter(self._writer, precondition).execute(*records)
             await self._sources.sync_now(name, approve_prune=prunes, adopt=False, insist=True, precondition=precondition)
@@ -133,6 +137,7 @@ class ActionHandlers:
         return _Planned(plan, write)
 
     async def _plan_resumption(self, name: str, caller: Caller) -> _Planned:
+        check_may_resume(self._writer.view.sources.get(name), caller)
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=name)))
         resume = partial(writer.execute, SuspendSource(name=name, principal=caller.principal, resume=True))
         try:

@@ -19,6 +19,7 @@ from stackd.manager import views
 from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.control.audit import requested_events, sync_actions
 from stackd.manager.control.handlers import ManagerIdentity, SourceControl
+from stackd.manager.control.held_losses import check_may_prune
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
@@ -96,6 +97,8 @@ class StatusHandlers:
 
     @handles(service.SYNC)
     async def sync(self, request: service.SyncRequest, caller: Caller) -> StatusView:
+        if request.approve_prune:
+            await check_may_prune(self._view, self._sources, request.source, caller)
         if actions := sync_actions(self._view, request, caller.principal):
             await self._writer.execute(*actions)
         await self._sources.sync_now(

@@ -37,6 +37,7 @@ from stackd.manager.deploy.orphaned_volumes import (
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
+from stackd.manager.sources.cluster_file.ancestry import is_unapproved_rewrite
 from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
 from stackd.manager.sources.cluster_file.losses import commit_losses
 from stackd.manager.sources.content_digests import commit_digest, stack_digest
@@ -141,6 +142,8 @@ class SourceDeployer:
         if code := deferral_code(self._writer.view.sources.get(source), snapshot.label, self._content(source, snapshot)):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
+        if await is_unapproved_rewrite(self._writer.view, source, snapshot):
+            return DeployResult(_waiting(UNAPPROVED), (Wait(stack="", reason=WaitReason.APPROVAL),))
         drafted = await self.draft(source, snapshot, prune, now, adopt=adopt, abandoned=abandoned)
         if isinstance(drafted, DeployResult):
             return drafted

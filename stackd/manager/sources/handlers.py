@@ -109,6 +109,7 @@ class SourceHandlers:
 
     @handles(api.SUSPEND_SOURCE)
     async def suspend_source(self, request: api.SuspendSourceRequest, caller: Caller) -> SourceView:
+        check_may_control(self._view().sources.get(request.name), caller, "suspend")
         command = SuspendSource(
             name=request.name, principal=caller.principal, reason=request.reason, span_ns=Duration(request.span_ns)
         )
@@ -117,6 +118,7 @@ class SourceHandlers:
 
     @handles(api.RESUME_SOURCE)
     async def resume_source(self, request: api.ResumeSourceRequest, caller: Caller) -> SourceView:
+        check_may_resume(self._view().sources.get(request.name), caller)
         await self._execute(SuspendSource(name=request.name, principal=caller.principal, resume=True))
         return self._source_view(request.name)
 
@@ -126,10 +128,7 @@ class SourceHandlers:
         the user reviewed, and Refused("plan.stale") if its effect is no longer the reviewed one.
         """
         view, source = self._view(), self._source(request.name)
-        if source.manages_cluster and caller.role is not UserRole.ADMIN:
-            raise Refused(
-                "api.access.denied", f"only an admin may approve a commit of {source.name}, which manages the cluster"
-            )
+        check_may_control(source, caller, "approve a commit of")
         status = view.source_statuses.get(source.name)
         pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
         if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
@@ -148,6 +147,18 @@ class SourceHandlers:
         if found is None:
             raise NotFound("source.not_found", f'source "{name}" was removed by another request')
         return found
+
+
+def check_may_control(source: Source | None, caller: Caller, action: str) -> None:
+    """Raise Refused if the source manages the cluster and the caller is no admin. `action` precedes the source's name."""
+    if source is not None and source.manages_cluster and caller.role is not UserRole.ADMIN:
+        raise Refused("api.access.denied", f"only an admin may {action} {source.name}, which manages the cluster")
+
+
+def check_may_resume(source: Source | None, caller: Caller) -> None:
+    """Raise Refused if resuming would end an admin's suspension. Any deployer may end the hold after a rollback."""
+    if source is not None and source.suspension is not None:
+        check_may_control(source, caller, "resume")
 
 
 def updated_source(request: api.PutSourceRequest, before: Source | None, sealer: BlobSealer, *, allow_local: bool) -> Source:

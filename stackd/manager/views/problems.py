@@ -497,6 +497,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             f"the source's settings require approval for {stacks}"
             if stacks
             else "the source requires approval for every commit"
+            if source.needs_approval
+            else "it does not descend from the deployed commit"
         )
         began = min((wait.since for wait in waiting if wait.since), default=since)
         yield problem("approval", ACT, what, why, f"`stackd approve {source.name}`", since=began)

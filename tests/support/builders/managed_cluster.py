@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from msgspec import structs
+
 from stackd.api.control.cluster_file import ExportRequest, RecoveryKeyRequest, UndoDriftRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.engine.admit.inputs import ApproveSource
+from stackd.engine.admit.inputs import ApproveSource, PutSource
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.cluster_file import with_cluster_file
 from stackd.manager.rebuild.export import exported_entries
@@ -32,6 +36,7 @@ class ManagedCluster(PlannedSource):
     def __init__(self, manager):
         super().__init__(manager, "cluster")
         self.handlers = RebuildHandlers(manager.writer, manager.key, self.planner, at_once)
+        manager.sources.sync_now = lambda _name, *, insist, **options: self.sync(force=insist, **options)
         self.drift = DriftHandlers(manager.writer, manager.key, self.planner, at_once)
 
     @property
@@ -46,6 +51,11 @@ class ManagedCluster(PlannedSource):
 
     async def run(self, command, **fields):
         await self.manager.writer.execute(command(principal=ADMIN.principal, **fields))
+
+    async def trust_signatures(self):
+        """Deploy commits without approval. In this repository, all of them count as signed."""
+        source = structs.replace(self.view.sources.get(self.name), needs_approval=False, signers="an admin's key")
+        await self.run(PutSource, source=source, with_credentials=True)
 
     async def undo_drift(self):
         """Apply the whole file as an admin, and return the paths of the entries that this was said to change."""
@@ -67,7 +77,13 @@ class ManagedCluster(PlannedSource):
         return {one.subject: one.kind for one in cluster_file_problems(self.view)}
 
     def _snapshot_of(self, files):
-        return with_cluster_file(super()._snapshot_of(files), text_tree(files).files(""))
+        snapshot = with_cluster_file(super()._snapshot_of(files), text_tree(files).files(""))
+
+        async def descends_from(commit):
+            line = list(self.commits)
+            return commit in line[: line.index(snapshot.label)]
+
+        return replace(snapshot, descends_from=descends_from)
 
 
 def play_managed(story):

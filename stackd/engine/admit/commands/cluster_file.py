@@ -45,6 +45,8 @@ def configure_cluster(
     check_source_may_deploy(draft, given)
     _apply_changes(draft, dirty, changes, given.principal, apply)
     _declare(draft, commit=given.label)
+    if source.approval is not None and source.approval.commit != given.label:  # it must not cover a return to that commit
+        draft.put(replace(source, approval=None))
 
 
 def undo_drift(draft: Draft, dirty: Dirty, given: UndoDrift, apply: Callable[[Input], object]) -> Applied:

@@ -12,10 +12,11 @@ from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.routes import has_ingress_node, routes_of
 from stackd.engine.state.store import Store
-from stackd.engine.state.values import ChangeAction
+from stackd.engine.state.values import ChangeAction, UserRole
 from stackd.engine.state.view import View
-from stackd.spec.cluster_file.keys import BACKUP_TARGETS, NODES, SOURCES, key_of
-from stackd.spec.stack import ServiceMode
+from stackd.images.logins import registry_of
+from stackd.spec.cluster_file.keys import BACKUP_TARGETS, NODES, REGISTRIES, SOURCES, USERS, key_of
+from stackd.spec.stack import MountType, ServiceMode
 
 
 def commit_losses(copy: Store, inputs: Sequence[Input], entries: Iterable[EntryPlanView]) -> list[str]:
@@ -24,8 +25,37 @@ def commit_losses(copy: Store, inputs: Sequence[Input], entries: Iterable[EntryP
     removed = (one for one, key in keys.items() if key in (SOURCES, BACKUP_TARGETS) and one.action == ChangeAction.REMOVE)
     return [
         *(f"{one.path} would be removed" for one in removed),
+        *(_access_losses(copy, inputs) if USERS in keys.values() or REGISTRIES in keys.values() else ()),
         *(label_losses(copy, inputs) if NODES in keys.values() else ()),
     ]
+
+
+def _access_losses(state: Store, inputs: Sequence[Input]) -> Iterator[str]:
+    """Describe the loss of the last admin, and of the registry logins that services still need after `inputs`."""
+    before, after = state.view, forecast(state.fork(), inputs, state.view.now, ahead=False).view
+    if (admins := _admins(before)) and admins.isdisjoint(
+        _admins(after)
+    ):  # a user that a commit adds has no admin's certificate
+        yield f"none of the present admins would be left: {', '.join(sorted(admins))}"
+    for registry in sorted(_logins(before) - _logins(after)):
+        if user := min(_services_pulling_from(after, registry), default=""):
+            yield f"registries.{registry} would be removed, but {user} pulls from it"
+
+
+def _admins(view: View) -> set[str]:
+    return {one.name for one in view.users.values() if one.role is UserRole.ADMIN}
+
+
+def _logins(view: View) -> set[str]:
+    return {one.registry for one in view.cluster.logins} if view.cluster is not None else set()
+
+
+def _services_pulling_from(view: View, registry: str) -> Iterator[str]:
+    for service in view.services.values():
+        if not service.removing and (row := view.specs.get(service.submitted.spec)) is not None:
+            mounted = (one.source for one in row.spec.container.mounts if one.type is MountType.IMAGE)
+            if registry in map(registry_of, filter(None, (row.spec.container.image, *mounted))):
+                yield service.name
 
 
 def label_losses(copy: Store, inputs: Sequence[Input]) -> list[str]:

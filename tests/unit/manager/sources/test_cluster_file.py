@@ -341,7 +341,7 @@ def test_a_rollback_needs_no_source_beside_a_cluster_file_and_restores_no_user()
     async def story(cluster):
         stacks = await PlannedSource(cluster.manager).add()
         for number, user in enumerate(("ann", "bob")):
-            await cluster.declare(f"users: {{{user}: {{role: admin}}}}")
+            await cluster.declare(f"users: {{{user}: {{role: deployer}}}}")
             await stacks.push({"shop.yaml": app(f"app:{number}")})
         roll_back = cluster.manager.handlers[ROLLBACK_REVISION]
         assert (await roll_back(RollbackRevisionRequest(), ADMIN)).revision.source == "main"

@@ -1,0 +1,26 @@
+"""A git source tells whether its commit descends from another, although its mirror has no history."""
+
+import asyncio
+
+import pytest
+
+from stackd.gitops.git_source import GitLocation, GitSource
+from tests.support.builders.sources import Repository
+
+pytestmark = pytest.mark.needs("git")
+
+
+def test_a_commit_descends_from_its_ancestors_and_not_from_what_a_reset_dropped(tmp_path):
+    repository = Repository(tmp_path / "ops")
+    first, second, third, dropped = (repository.commit({}, str(number)) for number in range(4))
+    repository.git("reset", "--hard", third)
+
+    async def ask():
+        source = GitSource(GitLocation(url=str(repository.path), allow_local=True), home=tmp_path / "mirror", environment={})
+        try:
+            snapshot = await source.snapshot()
+            return [await snapshot.descends_from(one) for one in (second, first, dropped, "")]
+        finally:
+            await source.close()
+
+    assert asyncio.run(ask()) == [True, True, False, False]
