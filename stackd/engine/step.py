@@ -25,6 +25,7 @@ from stackd.engine.admit.commands.handover import finish_handovers
 from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
 from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.commands.promotion import track_health
+from stackd.engine.admit.commands.releases import store_implied_releases
 from stackd.engine.admit.commands.revert import revert_failed
 from stackd.engine.admit.commands.update_order import apply_pending_version
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
@@ -129,6 +130,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
         run_stage("volumes", partial(delete_discarded_volumes, draft))
+        run_stage("releases", partial(store_implied_releases, draft))
         run_stage("content", lambda: reaper.collect_content(draft, needed_revisions(draft)))
         if any(not row.manifests for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at):
             run_stage("revisions", partial(finish_revisions, draft, dirty))  # losing its definitions may end a revision

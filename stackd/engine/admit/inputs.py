@@ -92,6 +92,8 @@ class DeployRevision(Record):
     - `environment`: None leaves the stacks in their environments, and previews as they are.
     - `data_rollback`: the ID of the rollback with data that this deployment is a part of.
     - `fetch_ns`: the time that fetching and reading its commit took.
+    - `held`: stacks that stay as they are, because the source still has the definition that was rolled back.
+    - `is_partial`: a rollback or retry of single stacks, which doesn't pause their source.
     - `all_stacks`: set by admission if it leaves unchanged stacks out of `stacks`. It has all names in their order, with the
       manifest digests of those left out and "" for the others.
     """
@@ -122,6 +124,12 @@ class DeployRevision(Record):
     """The digest of what the commit says, if its source needs approvals."""
     repairs: RevisionId = RevisionId("")
     """If set, only manual changes to these stacks of that revision are undone."""
+    held: Annotated[tuple[str, ...], since(8)] = ()
+    is_partial: Annotated[bool, since(8)] = False
+
+    def leaves(self, stack: str) -> bool:
+        """Return True if a stack keeps its release, and at most has manual changes undone."""
+        return stack in self.left or stack in self.held
 
     @property
     def stack_names(self) -> tuple[str, ...]:

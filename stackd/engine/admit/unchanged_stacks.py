@@ -80,6 +80,8 @@ def _digest_if_unchanged(view: View, stack: StackManifest, keys: StackKeys | Non
         digest = manifest_of(stack).digest
         if digest not in view.manifests or any(row.removing for row in view.services_of_stack(stack.name)):
             return _CHANGED
+        if any(release.manifest != digest for release in view.stored_releases(stack.name)[-1:]):
+            return _CHANGED  # its services have returned to this definition by themselves
         validate(view, given)
         with_default_executors(draft, dirty, given, lambda: with_checked_effects(draft, given, deploy))
     except Exception:  # a write, a refusal or a fault, which the real admission then repeats

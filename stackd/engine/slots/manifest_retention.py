@@ -5,6 +5,7 @@ Secrets stay encrypted. A replaced secret is deleted for good once no retained d
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Set
 from itertools import filterfalse
 
@@ -15,11 +16,16 @@ from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.model import Revision
+from stackd.engine.state.release_history import needed_releases
+from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT_WHOLE = 50
 """Number of recent deployments, across all GitOps sources, whose full stack definitions are retained for diffs and reverts."""
+
+RELEASES_KEPT = 10
+"""Number of recent releases that each stack retains beyond those deployments, as far as the limits of size allow."""
 
 KEPT_BYTES = 16 * 1024 * 1024
 """Maximum size of the specs, configs and secrets retained only for reverting to past deployments, in bytes. Every manager holds
@@ -39,35 +45,85 @@ def retain_manifests(draft: Draft, needed: Set[str], specs: set[SpecDigest], blo
     """Protect the task specs and config or secret data of recent deployments from garbage collection by adding their digests to
     `specs` and `blobs`. Delete the stack definitions of older deployments, and return the task specs that only they used.
 
-    The revisions in `needed` are exempt from all limits.
+    The revisions in `needed` and each stack's `needed_releases` are exempt from all limits.
     """
-    kept: set[ManifestDigest] = set()
-    expired: set[SpecDigest] = set()
-    left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
-    files = _files_of(draft, specs)
+    kept = _Retained(draft, specs, blobs)
     revisions = [row for row in draft.revisions.values() if row.manifests]
     revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+    whole: set[str] = set()
     for number, revision in enumerate(revisions):
-        new = list(filter(None, map(draft.manifests.get, filterfalse(kept.__contains__, revision.manifests))))
-        more_specs = {one.spec for row in new for one in row.stack.services} - specs
-        more_blobs = {digest for row in new for digest in contents_of(draft, row.stack)} - blobs
-        left -= SPEC_BYTES * (len(new) + len(more_specs)) + sum(_size(draft, digest) for digest in more_blobs)
-        more_files = {name: size for name, size in _files_of(draft, more_specs).items() if name not in files}
-        left_on_disk -= sum(more_files.values())
-        if revision.id not in needed and (number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0):
-            left = -1  # drop all older revisions too, so that the history has no gaps
+        if kept.add(revision.manifests, is_needed=revision.id in needed, is_recent=number < REVISIONS_KEPT_WHOLE):
+            whole.add(revision.id)
+        else:
             draft.put(msgspec.structs.replace(revision, manifests=()))
             _judge_again(draft, revision)
-            expired |= more_specs
-            continue
-        kept.update(row.digest for row in new)
-        specs |= more_specs
-        blobs |= more_blobs
-        files |= more_files
+    _retain_releases(draft, kept, whole)
     for row in list(draft.manifests.values()):
-        if row.digest not in kept and entry_has_space(draft):
+        if row.digest not in kept.manifests and entry_has_space(draft):
             draft.delete(Manifest, row.digest)
-    return expired
+    return kept.expired
+
+
+class _Retained:
+    """The definitions to retain, and the room for more. It adds what they reference to the given `specs` and `blobs`."""
+
+    def __init__(self, view: View, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
+        self._view = view
+        self._specs = specs
+        self._blobs = blobs
+        self._files = _files_of(view, specs)
+        self._left, self._left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
+        self.manifests: set[ManifestDigest] = set()
+        self.expired: set[SpecDigest] = set()
+
+    def add(self, digests: Iterable[ManifestDigest], *, is_needed: bool, is_recent: bool) -> bool:
+        """Retain definitions if they are needed, or are recent and fit. Once one doesn't fit, no later one does, so that the
+        history has no gaps.
+        """
+        view = self._view
+        new = list(filter(None, map(view.manifests.get, filterfalse(self.manifests.__contains__, digests))))
+        specs = {one.spec for row in new for one in row.stack.services} - self._specs
+        blobs = {digest for row in new for digest in contents_of(view, row.stack)} - self._blobs
+        files = {name: size for name, size in _files_of(view, specs).items() if name not in self._files}
+        if is_recent:
+            self._left -= SPEC_BYTES * (len(new) + len(specs)) + sum(_size(view, digest) for digest in blobs)
+            self._left_on_disk -= sum(files.values())
+        if not is_needed and not (is_recent and self._left >= 0 and self._left_on_disk >= 0):
+            self.expired |= specs
+            return False
+        self.manifests.update(row.digest for row in new)
+        self._specs |= specs
+        self._blobs |= blobs
+        self._files |= files
+        return True
+
+
+def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
+    """Retain the releases that stacks need and those of the `whole` revisions. Then retain recent ones, taking turns between
+    the stacks, and delete the rest. A removed stack keeps only what is held, or what a retained revision could restore.
+    """
+    histories: dict[str, list[Release]] = defaultdict(list)
+    for release in draft.releases.values():
+        histories[release.stack].append(release)
+    held = {(hold.stack, hold.release) for source in draft.sources.values() for hold in source.held_stacks}
+    needed: list[Release] = []
+    optional: list[tuple[int, Release]] = []
+    for name, history in histories.items():
+        if (exists := name in draft.stacks) and len(history) == 1:
+            needed += history
+            continue
+        history.sort(key=lambda one: one.number)
+        numbers = {one.number for one in needed_releases(draft, history) if exists or one.manifest in kept.manifests}
+        for age, release in enumerate(reversed(history)):
+            if release.number in numbers or release.revision in whole or (name, release.number) in held:
+                needed.append(release)
+            else:
+                optional.append((age if exists else RELEASES_KEPT, release))
+    kept.add((one.manifest for one in needed), is_needed=True, is_recent=False)
+    for age, release in sorted(optional, key=lambda pair: pair[0]):
+        is_expired = not kept.add((release.manifest,), is_needed=False, is_recent=age < RELEASES_KEPT)
+        if is_expired and entry_has_space(draft):
+            draft.delete(Release, release.key)
 
 
 def _judge_again(draft: Draft, revision: Revision) -> None:

@@ -27,6 +27,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, ServiceOutcome
+from stackd.engine.state.releases import RELEASES_LEVEL, Release, StackHold
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
 from stackd.engine.state.sign_ins import SIGN_INS_LEVEL, SignIn
 from stackd.engine.state.status import (
@@ -442,6 +443,7 @@ class Source(Record, tag="source"):
     after: Annotated[str, since(6)] = ""
     after_time_ns: Annotated[Duration, since(6)] = Duration(0)
     manages_cluster: Annotated[bool, since(7)] = False
+    held_stacks: Annotated[tuple[StackHold, ...], since(RELEASES_LEVEL)] = ()
     approved_content: Annotated[ApprovedContent | None, since(8)] = None
 
     @property
@@ -498,6 +500,12 @@ class Revision(Record, tag="revision"):
     """The parts of its duration (`outcome.phases`)."""
     is_undone: Annotated[bool, since(7)] = False
     """A rollback with data has returned to an earlier revision, which has discarded what this one's migrations did."""
+    changed: Annotated[tuple[str, ...] | None, since(RELEASES_LEVEL)] = None
+    """The stacks that it released, removed or freed from a hold, and all that a user deployed. None if that wasn't recorded."""
+    held: Annotated[tuple[str, ...], since(RELEASES_LEVEL)] = ()
+    """The stacks that differ from its commit because a rollback holds. `manifests` has what they run."""
+    is_partial: Annotated[bool, since(RELEASES_LEVEL)] = False
+    """It rolls back or retries only the `changed` stacks. Their source stays at the commit `label`."""
 
     @property
     def key(self) -> str:
@@ -779,5 +787,6 @@ Row = (
     | AuditQueue
     | ServiceOutcome
     | SignIn
+    | Release
 )
 """Union of all stored record types."""

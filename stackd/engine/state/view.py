@@ -38,6 +38,7 @@ from stackd.engine.state.model import (
     User,
 )
 from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
+from stackd.engine.state.releases import Release
 from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
@@ -77,6 +78,7 @@ TABLE_OF: dict[type[Row], str] = {
     AuditQueue: "audit_queues",
     ServiceOutcome: "outcomes",
     SignIn: "sign_ins",
+    Release: "releases",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -118,6 +120,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return (member, *depends, *triggered, *restoring, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
+        case Release():
+            return (f"releases:{row.stack}",)
         case ServiceOutcome():
             by_state = () if row.state is OutcomeState.CONVERGED else (f"outcome:{row.state}",)
             return by_state if row.rollback is None else (*by_state, "outcome:rolled-back")
@@ -187,6 +191,7 @@ class View:
     audit_queues: Rows[AuditQueue]
     outcomes: Rows[ServiceOutcome]
     sign_ins: Rows[SignIn]
+    releases: Rows[Release]
     index: int
     version: int
     now: Instant
@@ -372,6 +377,10 @@ class View:
     def revisions_in(self, state: RevisionState) -> list[Revision]:
         """Return the deployment records (revisions) that are in the given state, such as rolling or failed."""
         return self._rows(Revision, f"revision:{state}")
+
+    def stored_releases(self, stack: str) -> list[Release]:
+        """Return the stored releases of a stack, oldest first. `release_history` also knows those from before an upgrade."""
+        return sorted(self._rows(Release, f"releases:{stack}"), key=lambda row: row.number)
 
     def outcomes_in(self, state: OutcomeState) -> Iterator[ServiceOutcome]:
         """Yield the outcomes of services that are in a state other than converged."""

@@ -498,6 +498,7 @@ def test_specs_of_a_removed_stack_are_garbage_collected_when_its_deployments_exp
 
 def test_two_previous_specs_are_kept_for_rollback_regardless_of_age(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
+    monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 0)
     cluster = ToyCluster()
     for image in ("v0", "v1", "v2", "v3"):
         cluster.run(a_spec(image))

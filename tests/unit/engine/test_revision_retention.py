@@ -68,6 +68,7 @@ def test_only_the_latest_deployments_retain_their_stack_definitions(monkeypatch:
 def test_rapid_deployments_do_not_accumulate_task_specs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a spec that is still waiting for its deployment is protected by its age."""
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 7)
+    monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 7)
     cluster = ToyCluster()
     waiting = a_spec("waiting")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(waiting), spec=waiting),)))

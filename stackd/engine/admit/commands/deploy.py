@@ -22,6 +22,7 @@ from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_fini
 from stackd.engine.admit.commands.job_versions import completed_spec, decide_run, was_left_by_rollback
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.commands.promotion import inherited_problem
+from stackd.engine.admit.commands.releases import forget_unrelated_releases, record_releases
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.commands.sources import (
@@ -105,7 +106,11 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
-    draft.put(deployment.revision(_keep_all_manifests(draft, given)))
+    revision = deployment.revision(_keep_all_manifests(draft, given))
+    changed = {*record_releases(draft, given, revision, deployment.touched), *deployment.touched.intersection(given.prune)}
+    if given.principal.kind is not PrincipalKind.SOURCE:
+        changed |= deployment.touched if given.source else set(given.stack_names)
+    draft.put(msgspec.structs.replace(revision, changed=tuple(sorted(changed))))
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
 
@@ -248,7 +253,8 @@ class _Deployment:
         self.removed: list[Service] = []
         self.protected: set[ServiceId] = set()
         """The jobs that must not be interrupted. They are found first, because the deployment may change what awaits them."""
-        self.touched = False
+        self.touched: set[str] = set()
+        """The stacks in which anything was written."""
         self._checkpoint: CheckpointRequest
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
@@ -283,7 +289,7 @@ class _Deployment:
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or bool(self._given.data_rollback))
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
-        is_deferred = manifest.name in self._given.left
+        is_deferred = self._given.leaves(manifest.name)
         wrote = restored or manifest.name in self._changed_objects
         for one in manifest.services:
             name = self._name_of(manifest.name, one.name, present)
@@ -399,7 +405,9 @@ class _Deployment:
                 )
             )
             return
-        self.touched = True
+        self.touched.add(manifest.name)
+        if present is None:
+            forget_unrelated_releases(draft, manifest, is_preview=preview is not None)
         draft.put(
             Stack(
                 name=manifest.name,
@@ -575,7 +583,7 @@ class _Deployment:
         """
         stack = self._draft.stacks.get(name)
         if stack is not None and stack.owner.source == self._given.source:
-            self.touched = True
+            self.touched.add(name)
             self._protect_jobs(name)
             for service in self._draft.services_of_stack(name):
                 if not service.removing:
@@ -603,6 +611,8 @@ class _Deployment:
             back_from=given.back_from,
             approved_by=approver_of(self._draft, given),
             left=given.left,
+            held=given.held,
+            is_partial=given.is_partial,
             reverts=given.reverts or reverts_on_failure(self._draft, given),
             problem=inherited_problem(self._draft, given.source),
             phases=((FETCH, given.fetch_ns),) if given.fetch_ns else (),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from stackd.engine.admit.commands.releases import end_releases
 from stackd.engine.admit.commands.services import drop_service
 from stackd.engine.admit.commands.stack_objects import drop_objects_of
 from stackd.engine.admit.inputs import Applied, RemoveService, RemoveStack
@@ -54,5 +55,6 @@ def drop_stack(draft: Draft, dirty: Dirty, stack: Stack, why: str, principal: Pr
     for copy in [copy for name in (stack.preview.volumes if stack.preview else ()) for copy in draft.copies_of(name)]:
         draft.put(msgspec.structs.replace(copy, discarded=True))
         dirty.garbage = True
+    end_releases(draft, stack)
     draft.delete(Stack, stack.name)
     draft.event("stack.removed", stack.name, why, stack=stack.name, principal=principal)

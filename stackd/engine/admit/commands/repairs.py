@@ -22,4 +22,4 @@ def repair_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
     deployment = write_stacks(draft, dirty, given)
     check_ports(draft, deployment.written)
     dirty.mark(deployment.services)
-    return Applied(changed=deployment.touched, version=draft.next_version, revision=latest.id)
+    return Applied(changed=bool(deployment.touched), version=draft.next_version, revision=latest.id)

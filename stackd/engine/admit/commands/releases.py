@@ -1,0 +1,124 @@
+"""Records the releases that a deployment brings, and those of stacks that an earlier stackd has deployed (design/061)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence, Set
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.commands.stack_objects import objects_of
+from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.outcome.revisions import keep_manifests
+from stackd.engine.slots.manifest_retention import entry_has_space
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
+from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
+from stackd.engine.state.release_history import as_replaced, definition_of, next_release, release_histories
+from stackd.engine.state.releases import RELEASES_LEVEL, Release
+from stackd.engine.state.values import PrincipalKind
+from stackd.engine.state.view import View
+from stackd.spec.stack import ExternalKind
+
+
+def record_releases(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str]) -> list[str]:
+    """Add a release to each stack whose definition a deployment has changed, and return their names. `written` has the stacks
+    in which it has changed anything, which includes undoing a manual change.
+    """
+    stacks = [stack for stack in given.stacks if not given.leaves(stack.name)] if draft.level >= RELEASES_LEVEL else []
+    histories = release_histories(draft, (stack.name for stack in stacks))
+    digests = dict(zip(revision.stacks, revision.manifests, strict=False))
+    released = []
+    for stack in stacks:
+        history, digest = histories[stack.name], digests.get(stack.name) or manifest_of(stack).digest
+        if history and not _is_new(draft, given, history[-1], stack, is_written=stack.name in written):
+            _store(draft, [*history[:-1], replace(history[-1], manifest=digest)] if digest in draft.manifests else history)
+            continue
+        released.append(stack.name)
+        if history or entry_has_space(draft):  # otherwise the revision implies it until the next log entry
+            release = next_release(draft, history, stack.name, digest, revision)
+            _store(draft, [*history[:-1], *(as_replaced(one, draft.now) for one in history[-1:]), release])
+    return released
+
+
+def _is_new(view: View, given: DeployRevision, last: Release, stack: StackManifest, *, is_written: bool) -> bool:
+    """Return True if deploying `stack` begins a release after `last`. A user's retry does, and a repair of drift doesn't."""
+    if last.replaced_at or (before := view.manifests.get(last.manifest)) is None:
+        return is_written
+    if before.stack == stack:
+        return is_written and not last.has_worked and given.principal.kind is not PrincipalKind.SOURCE
+    return is_written or not (_runs(view, before.stack) or definition_of(view, before.stack) == definition_of(view, stack))
+
+
+def _runs(view: View, stack: StackManifest) -> bool:
+    services = ((view.service_named(f"{stack.name}_{one.name}"), one) for one in stack.services)
+    return all(row is not None and has_definition(view, row, wanted) for row, wanted in services)
+
+
+def end_releases(draft: Draft, stack: Stack) -> None:
+    """End the last release of a removed stack. Nothing returns to a preview, whose volumes are deleted with it."""
+    history = draft.stored_releases(stack.name)
+    if stack.preview is not None:
+        _delete(draft, history)
+    elif history:
+        draft.put(as_replaced(history[-1], draft.now))
+
+
+def forget_unrelated_releases(draft: Draft, stack: StackManifest, *, is_preview: bool) -> None:
+    """Keep a new stack from inheriting the releases, and with them the secrets, of another owner's stack of the same name."""
+    history = draft.stored_releases(stack.name)
+    if history and (is_preview or history[-1].source != stack.owner.source):
+        _delete(draft, history)
+
+
+def store_implied_releases(draft: Draft) -> None:
+    """Store the releases of the stacks that have none yet, over as many log entries as that takes."""
+    if draft.level < RELEASES_LEVEL:
+        return
+    known = {release.stack for release in draft.releases.values()}
+    stacks = {row.name: row for row in draft.stacks.values() if row.name not in known}
+    for name, implied in release_histories(draft, stacks).items():
+        if not entry_has_space(draft):
+            return
+        _store(draft, history := implied or _running_release(draft, stacks[name]))
+        if history and not history[-1].has_worked:  # that may be another stack's result, so have it judged again
+            draft.unfilled.update((service.id, None) for service in draft.services_of_stack(name)[:1])
+
+
+def _running_release(draft: Draft, stack: Stack) -> list[Release]:
+    """Rebuild the release of a stack from what it runs, if its revision has lost its definitions."""
+    revision = draft.revisions.get(stack.revision)
+    if revision is None or not (kept := keep_manifests(draft, [_running_manifest(draft, stack)])):
+        return []
+    release = next_release(draft, (), stack.name, kept[0], revision)
+    return [replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause)]
+
+
+def _running_manifest(view: View, stack: Stack) -> StackManifest:
+    def file(row: Config | Secret) -> FileManifest:
+        return FileManifest(name=row.name, digest=row.digest, labels=row.labels, template=row.template)
+
+    services = (row.submitted for row in view.services_of_stack(stack.name) if not row.removing)
+    objects = [row for kind in ExternalKind for row in objects_of(view, kind, stack.name) if not row.removing]
+    secrets = (row for row in objects if isinstance(row, Secret))
+    return StackManifest(
+        name=stack.name,
+        owner=stack.owner,
+        services=tuple(
+            ServiceManifest(name=row.name.removeprefix(f"{stack.name}_"), spec=row.spec, settings=row.settings)
+            for row in services
+        ),
+        networks=tuple(row.spec for row in objects if isinstance(row, Network)),
+        configs=tuple(file(row) for row in objects if isinstance(row, Config)),
+        secrets=tuple(replace(file(row), driver=row.driver, driver_options=row.driver_options) for row in secrets),
+    )
+
+
+def _store(draft: Draft, releases: Iterable[Release]) -> None:
+    for release in releases:
+        draft.put(release)
+
+
+def _delete(draft: Draft, releases: Sequence[Release]) -> None:
+    for release in releases:
+        draft.delete(Release, release.key)

@@ -1,0 +1,70 @@
+"""The records of each stack's releases, and of the holds that keep a rejected release from returning (design/061)."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.ids import ManifestDigest, RevisionId
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.outcomes import Cause
+from stackd.engine.state.values import Principal, RevisionState
+
+RELEASES_LEVEL = 8
+"""Feature level from which releases and holds of stacks are stored. Below it, releases are derived from the revisions."""
+
+
+class Release(Record, tag="release"):
+    """One definition of a stack, from its deployment until it was replaced. Releases of a stack are numbered from 1.
+
+    - `manifest`: its content. A rollback or a retry deploys the same content as another release.
+    - `revision`: the deployment that brought it. A release may outlive that record, so it repeats the fields up to `principal`.
+    - `state`, `finished_at`, `cause`: the result of this stack alone. Once converged, it stays so.
+    - `restores`: for a rollback, the number of the release that brought its content; otherwise 0.
+    - `is_undone`: a rollback with data has discarded what its migrations did.
+    """
+
+    needs_level: ClassVar[int] = RELEASES_LEVEL
+
+    stack: str
+    number: int
+    manifest: ManifestDigest
+    revision: RevisionId
+    source: str
+    label: str
+    author: str
+    subject: str
+    principal: Principal
+    created_at: Instant
+    replaced_at: Instant = Instant(0)
+    state: RevisionState = RevisionState.ROLLING
+    finished_at: Instant = Instant(0)
+    cause: Cause | None = None
+    restores: int = 0
+    is_undone: bool = False
+
+    @property
+    def key(self) -> str:
+        return f"{self.stack}/{self.number}"
+
+    @property
+    def has_worked(self) -> bool:
+        return self.state is RevisionState.CONVERGED
+
+
+class StackHold(Record):
+    """Keeps a source from deploying a stack for as long as it has the definition that was rolled back.
+
+    - `definition`: the digest of that definition (`definition_of`), or "" if the stack's removal was rolled back.
+    - `release`: the number of the rejected release, or 0 if there is none.
+    - `commit`: the commit that was rolled back.
+    """
+
+    needs_level: ClassVar[int] = RELEASES_LEVEL
+
+    stack: str
+    definition: str
+    release: int
+    commit: str
+    at: Instant
+    principal: Principal
