@@ -13,6 +13,7 @@ from stackd.base.errors import Position, Problem
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.names import PREDEFINED_NETWORKS
 from stackd.spec.stack import External, ExternalKind, NetworkSpec, PublishMode, StackSpec
 
 
@@ -49,7 +50,7 @@ def _using(stack: LoadedStack, owners: Mapping[str, str]) -> LoadedStack:
 
 
 def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Problem]]:
-    """Yield an error, with the stack file's path, for each stack that defines the same object or publishes the same port as an
+    """Yield an error, with the stack's name, for each stack that defines the same object or publishes the same port as an
     earlier one in `stacks`.
     """
     owners: dict[tuple[ExternalKind, str], str] = {}
@@ -59,7 +60,7 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
             if (owner := owners.setdefault((kind, name), stack.spec.name)) != stack.spec.name:
                 message = f'{kind} "{name}" is also defined by the stack {owner}'
                 yield (
-                    stack.file,
+                    stack.spec.name,
                     Problem("deploy.object.owned", message, Position(stack.file), "rename it, or use `external: true`"),
                 )
         ports = list(_ports(stack.spec))
@@ -69,11 +70,18 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
                 message = f"{service} publishes port {port}, which the stack {other} also publishes"
                 hint = "choose another port, or list one of the stacks under exclude in .stackd.yaml"
                 yield (
-                    stack.file,
+                    stack.spec.name,
                     Problem("deploy.port.conflict", message, stack.sources.position(f"services.{service}.ports"), hint),
                 )
         for _, port, mode in ports:
             publishers.setdefault((port, mode), stack.spec.name)
+
+
+def undefined_externals(stacks: Sequence[StackSpec]) -> list[External]:
+    """Return the external networks, configs and secrets that somebody has to create, because none of `stacks` defines them."""
+    known = {one for stack in stacks for one in _objects(stack)} | {(ExternalKind.NETWORK, one) for one in PREDEFINED_NETWORKS}
+    needed = {(one.kind, one.name) for stack in stacks for one in stack.externals}
+    return [External(kind=kind, name=name) for kind, name in sorted(needed - known)]
 
 
 def _objects(spec: StackSpec) -> Iterator[tuple[ExternalKind, str]]:

@@ -104,10 +104,10 @@ def needs_of_stacks(
     alone = [_needs_of(file, tree.files(file.folder), settings, ignored_variables.get(file.folder, {})) for file in files]
     stacks = share_networks([one.stack for one in alone])
     conflicts: dict[str, list[Problem]] = {}
-    for file, problem in conflicts_between(stacks):
-        conflicts.setdefault(file, []).append(problem)
+    for name, problem in conflicts_between(stacks):
+        conflicts.setdefault(name, []).append(problem)
     return [
-        replace(one, stack=stack, errors=(*one.errors, *conflicts.get(stack.file, ())))
+        replace(one, stack=stack, errors=(*one.errors, *conflicts.get(stack.spec.name, ())))
         for one, stack in zip(alone, stacks, strict=True)
     ]
 

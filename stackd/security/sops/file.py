@@ -80,6 +80,11 @@ class EncryptedFile:
         names = [leaf.path for leaf in self._document.leaves]
         self._is_binary = self._format is JSON and _format_from_name(name) is None and names == [(_BINARY_KEY,)]
 
+    def value_names(self) -> set[str]:
+        """Return the dotted paths of the scalar values, which are readable without a key."""
+        times = Counter(leaf.path for leaf in self._document.leaves)
+        return {".".join(path) for path, count in times.items() if count == 1 and not self._is_binary}
+
     def data_key(self, identities: Sequence[str]) -> bytes | None:
         """Return the symmetric key that encrypts this SOPS file's values, or None if none of the age private keys in
         `identities` can decrypt it.

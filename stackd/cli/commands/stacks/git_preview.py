@@ -13,11 +13,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from stackd.base.errors import Position, Problem, StackdError
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.time import Instant
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.encrypted_variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import COMPOSE_DIALECT
@@ -59,7 +62,13 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
 
 
 def git_source_problems(
-    root: Path, known: Sequence[Problem], environment: NamedEnvironment, *, strict: bool, exported: Container[str] = ()
+    root: Path,
+    known: Sequence[Problem],
+    environment: NamedEnvironment,
+    now: Instant,
+    *,
+    strict: bool,
+    exported: Container[str] = (),
 ) -> Iterator[Problem]:
     """Yield the problems that the checkout `root` would have if it were deployed from git, except those already `known`. They
     are errors if `strict`, and otherwise warnings, because the files may be deployed in another way. Without `strict`, a
@@ -82,20 +91,35 @@ def git_source_problems(
         *(one for one in found.problems if not one.code.startswith("environment.")),  # they depend on enclosing settings
         *(one.problem for one in found.broken),
         *_lost_variables(root, tree, found.files),
-        *(problem for _, problem in conflicts_between(found.stacks)),
+        *_refusals(tree, found.stacks, environment, now),
     )
     warnings = (
         *(one for stack in found.stacks for one in stack.warnings if one.code in _GIT_WARNINGS),
         *(one for stack in found.stacks for one in _host_access(stack)),
         *map(_ignored_file, ignored_files(root, tree, _optional_files(found.stacks))),
     )
-    seen = {(one.code, one.position) for one in known}
+    seen = {(one.code, one.position, severity) for one in known for severity in (one.severity, "warning")}
     for problem in (relative_to_root(root, one) for one in (*errors, *warnings)):
-        if (problem.code, problem.position) not in seen:
-            is_strict = strict and not (problem.code == UNAVAILABLE and problem.subject in exported)
-            yield replace(
-                problem, message=f"from git: {problem.message}", severity=problem.severity if is_strict else "warning"
-            )
+        is_strict = strict and not (problem.code == UNAVAILABLE and problem.subject in exported)
+        severity = problem.severity if is_strict else "warning"
+        if (problem.code, problem.position, severity) not in seen:
+            yield replace(problem, message=f"from git: {problem.message}", severity=severity)
+
+
+def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
+    """Yield what an empty cluster refuses of a commit: of its cluster file, and then of all its stacks together."""
+    from stackd.manager.sources.empty_cluster import EmptyCluster
+
+    cluster = EmptyCluster(now)
+    try:
+        yield from cluster.declare(read_cluster_file(tree.files(""))) if CLUSTER_FILE in tree.names_in("") else ()
+    except SpecErrors as error:
+        yield from error.problems
+    conflicts = list(conflicts_between(stacks))  # admission would name only a stack's first one, and no line
+    yield from (problem for _, problem in conflicts)
+    yield from (problem for stack in stacks for problem in stack.unsupported_keys())
+    reported = {name for name, _ in conflicts}
+    yield from cluster.refusals([one for one in stacks if one.spec.name not in reported], environment).values()
 
 
 def _lost_variables(root: Path, tree: GitTree, files: Sequence[discovery.StackFile]) -> Iterator[Problem]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,6 +24,8 @@ from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cron import next_times
+from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.report import format_problems, format_summarized, problem_record
 
 
@@ -44,9 +47,10 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
 def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection, from_git: bool, show_all: bool) -> None:
     """Validate stack files.
 
-    Reports all problems. For a directory, also checks its source settings (.stackd.yaml) and cluster file, and in a git
-    checkout, warns of anything that would prevent a deployment from git. Without --environment, every environment that
-    .stackd.yaml lists is checked. No daemon is needed. Exits with 1 if there are errors.
+    Reports all problems, including those for which an empty cluster would refuse a stack. For a directory, also checks its
+    source settings (.stackd.yaml) and cluster file, and in a git checkout, warns of anything that would prevent a deployment
+    from git. Without --environment, every environment that .stackd.yaml lists is checked. No daemon is needed. Exits with 1 if
+    there are errors.
     """
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
@@ -75,17 +79,13 @@ def _check_all(invocation: Invocation, selection: StackSelection, roots: list[Pa
     named = [path for path in selection.paths if Path(path).name == CLUSTER_FILE]
     folders = [path.parent for path in (*map(Path, named), *(one for root in roots for one in _cluster_files(root)))]
     selection = replace(selection, paths=tuple(path for path in selection.paths if path not in named))
-    findings, problems = StackLoadResult(0, (), (), {}), [one for folder in folders for one in _cluster_problems(folder)]
-    try:
-        if selection.paths or not named:
-            names = _environments(selection)
-            findings = _combined(
-                {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in names}
-            )
-            problems += local_overlaps(selection, invocation.environment, as_new_source=from_git)
-    except StackdError as error:
-        if not folders or error.code != "cli.files.none":
-            raise
+    findings = StackLoadResult(0, (), (), {})
+    problems = [relative_to_root(folder, one) for folder in folders for one in _cluster_problems(folder, invocation.now())]
+    if selection.paths or not named:
+        selections = {name: replace(selection, environment=name) for name in _environments(selection)}
+        known = problems if folders else None
+        findings = _combined({name: _check(invocation, one, roots, from_git, known) for name, one in selections.items()})
+        problems += local_overlaps(selection, invocation.environment, as_new_source=from_git) if findings.files else ()
     return replace(findings, files=findings.files + len(folders), problems=(*findings.problems, *problems))
 
 
@@ -93,12 +93,24 @@ def _cluster_files(root: Path) -> list[Path]:
     return sorted((*root.glob(CLUSTER_FILE), *root.glob(f"*/{CLUSTER_FILE}")))
 
 
-def _cluster_problems(folder: Path) -> list[Problem]:
+def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
+    from stackd.manager.sources.empty_cluster import EmptyCluster  # lazy import: `stackd --help` loads this module
+
     try:
-        read_cluster_file(DirectoryFiles(folder))
+        file = read_cluster_file(DirectoryFiles(folder))
     except SpecErrors as error:
-        return [relative_to_root(folder, one) for one in error.problems]
-    return []
+        return error.problems
+    return EmptyCluster(now).declare(file)
+
+
+def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
+    """Yield what a cluster would refuse of each stack alone. Only a git source is known to deploy them together."""
+    from stackd.manager.sources.empty_cluster import EmptyCluster
+
+    cluster = EmptyCluster(now)
+    for stack in stacks:
+        yield from stack.unsupported_keys()
+        yield from cluster.refusals([stack], environment).values()
 
 
 def _environments(selection: StackSelection) -> list[str]:
@@ -108,17 +120,30 @@ def _environments(selection: StackSelection) -> list[str]:
     return [selection.environment] if selection.environment else listed_environments(selection.paths) or [""]
 
 
-def _check(invocation: Invocation, selection: StackSelection, roots: list[Path], from_git: bool) -> StackLoadResult:
-    findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
-    unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
-    problems = (*findings.problems, *unsupported, *settings_problems(selection, findings))
+def _check(
+    invocation: Invocation, selection: StackSelection, roots: list[Path], from_git: bool, known: Sequence[Problem] | None
+) -> StackLoadResult:
+    """Check one environment. `known` has the problems of the cluster files, or is None if there is no such file."""
+    try:
+        findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
+    except StackdError as error:
+        if known is None or error.code != "cli.files.none":
+            raise
+        findings = StackLoadResult(0, (), (), {})
+    own = _stack_problems([stack.loaded for stack in findings.stacks], named_environment(selection), invocation.now())
+    problems = (*findings.problems, *own, *settings_problems(selection, findings))
     for root in roots:
         from stackd.cli.commands.stacks.git_preview import git_source_problems  # lazy import: single files don't need it
 
         problems = (
             *problems,
             *git_source_problems(
-                root, problems, named_environment(selection), strict=from_git, exported=invocation.environment
+                root,
+                (*problems, *(known or ())),
+                named_environment(selection),
+                invocation.now(),
+                strict=from_git,
+                exported=invocation.environment,
             ),
         )
     return replace(findings, problems=problems)

@@ -1,0 +1,143 @@
+"""Runs the cluster's own admission on an empty state in memory, for `stackd validate` and `stackd import repo` (design/064).
+
+What only a real cluster has is assumed to be in order: rights, nodes, images, external objects and the values of secrets.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import Instant
+from stackd.engine.admit import inputs
+from stackd.engine.forecast import forecast
+from stackd.engine.state.host_policy import HOST
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model import Blob, CertificateAuthority, Source
+from stackd.engine.state.store import Store
+from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, SourceKind
+from stackd.gitops.shared_objects import undefined_externals
+from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.environments import deploy_environment
+from stackd.manager.deploy.staging import prepare
+from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.security.keys import RootKey
+from stackd.security.sops.secret_value import check_encrypted
+from stackd.spec.cluster_file.read import ClusterFile
+from stackd.spec.digest import blob_digest
+from stackd.spec.encrypted import split_key
+from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
+from stackd.spec.stack import External, ExternalKind, NetworkSpec, StackSpec
+
+_SOURCE, _COMMIT = "(checkout)", "HEAD"
+"""The source that deploys, with a name that no cluster file can declare, and its commit."""
+
+_CONTENT = b"unknown"
+
+
+class EmptyCluster:
+    """A new cluster without nodes, whose one git source has the host access `allowed`."""
+
+    def __init__(self, now: Instant, allowed: Iterable[str] = (HOST,)) -> None:
+        self._store, self._key = Store(), RootKey.generate()
+        self._source = Source(
+            name=_SOURCE, kind=SourceKind.GIT, location="/", allowed=tuple(allowed), manages_cluster=True, needs_approval=True
+        )
+        authority = CertificateAuthority(
+            cluster="", root_pem=b"", issuer="", sealed_key=b"", sealed_secrets=b"", created_at=now
+        )
+        setup = (
+            inputs.FullPass(),
+            inputs.RaiseLevel(level=FEATURE_LEVEL),
+            inputs.CreateAuthority(authority=authority, principal=SYSTEM),
+            inputs.PutSource(source=self._source, principal=SYSTEM, with_credentials=True),
+        )
+        for reply in forecast(self._store, setup, now, ahead=False).replies:
+            if isinstance(reply, inputs.Rejected):
+                raise StackdError(reply.code, reply.message, hint=reply.hint or None)
+        self._store = approved_copy(self._store, _SOURCE, _COMMIT)
+
+    def declare(self, file: ClusterFile) -> list[Problem]:
+        """Apply the valid entries of a cluster file, and return the errors of the others and any warnings."""
+        from stackd.manager.sources.cluster_file import draft, stand_ins  # lazy import: it brings most of the manager
+
+        problems = list(stand_ins.undeclared_warnings(file))
+        try:
+            entries = stand_ins.without_secrets(file)
+        except SpecErrors as error:
+            return [*error.problems, *problems]
+        while True:  # the cluster stops at the first entry that it refuses
+            completed = dataclasses.replace(file, entries=stand_ins.with_referenced(entries))
+            try:
+                self._store = draft.draft_cluster(self._store, self._key, self._source, _COMMIT, completed).after
+                return problems
+            except SpecErrors as error:
+                problems += error.problems
+            others = {path: value for path, value in entries.items() if file.positions[path] != problems[-1].position}
+            if len(others) == len(entries):
+                return problems
+            entries = others
+
+    def refusals(
+        self,
+        stacks: Sequence[LoadedStack],
+        environment: NamedEnvironment = NO_ENVIRONMENT,
+        created: Iterable[External] = (),
+    ) -> dict[str, Problem]:
+        """Return why each stack would be refused if `stacks` were deployed together, by name. The cluster stays as it is.
+
+        The objects in `created` exist beforehand, as do the external ones that none of the stacks defines.
+        """
+        store, loaded = self._store.fork(), {one.spec.name: one for one in stacks}
+        specs = [_without_secrets(one.spec) for one in loaded.values()]
+        existing = dict.fromkeys((*created, *undefined_externals(specs)))
+        forecast(store, [command for one in existing for command in self._creation(one)], store.view.now, ahead=False)
+        prepared = prepare(((one, Owner(source=_SOURCE, file=loaded[one.name].file)) for one in specs), self._key)
+        keys = apply_compose_keys(store.view, specs, prepared)  # `LoadedStack.unsupported_keys` lists what this refuses
+        command = inputs.DeployRevision(
+            label=_COMMIT,
+            source=_SOURCE,
+            stacks=keys.prepared.manifests,
+            principal=Principal(kind=PrincipalKind.SOURCE, name=_SOURCE),
+            ignored_keys=keys.ignored,
+            environment=deploy_environment(store.view, specs, environment),
+        )
+        refused = refused_stacks(store, keys.prepared, command)
+        causes = {name: why for name, why in refused.items() if why.code != "deploy.external.missing"} or refused
+        damaged = {name: problem for name, one in loaded.items() for problem in _damaged_secrets(one.spec)}
+        return {name: _located(why, loaded[name]) for name, why in causes.items()} | damaged
+
+    def _creation(self, external: External) -> Iterator[inputs.Input]:
+        if external.kind is ExternalKind.NETWORK:
+            yield inputs.CreateNetwork(spec=NetworkSpec(name=external.name), principal=SYSTEM)
+            return
+        blob = Blob(digest=blob_digest(_CONTENT), data=_CONTENT)
+        if external.kind is ExternalKind.SECRET:
+            digest = self._key.secret_digest(_CONTENT)
+            blob = Blob(digest=digest, data=self._key.seal_blob(_CONTENT, digest), sealed=True)
+        yield inputs.StageContent(blobs=(blob,))
+        yield inputs.CreateFile(kind=external.kind, file=FileManifest(name=external.name, digest=blob.digest), principal=SYSTEM)
+
+
+def _without_secrets(stack: StackSpec) -> StackSpec:
+    secrets = (replace(one, data=_CONTENT, encrypted="") if one.encrypted else one for one in stack.secrets)
+    return replace(stack, secrets=tuple(secrets))
+
+
+def _damaged_secrets(stack: StackSpec) -> Iterator[Problem]:
+    for secret in (one for one in stack.secrets if one.encrypted):
+        path, value = split_key(secret.encrypted)
+        try:
+            check_encrypted(secret.data, path, value)
+        except StackdError as error:
+            yield Problem(error.code, error.message, error.position or Position(path), error.hint)
+
+
+def _located(refusal: inputs.Rejected, stack: LoadedStack) -> Problem:
+    position = stack.sources.position(refusal.violations[0].key) if refusal.violations else None
+    return Problem(refusal.code, refusal.message, position or Position(stack.file), refusal.hint or None)

@@ -1,0 +1,74 @@
+"""Tests the checks that `stackd validate` takes from the cluster."""
+
+import json
+
+import pytest
+
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from tests.support.builders.managed_cluster import sealed
+from tests.support.builders.planned_source import app
+from tests.support.builders.sources import Repository, write
+from tests.unit.manager.sources.test_cluster_file import EVERYTHING, FILES
+
+
+@pytest.fixture
+def validate(stackd, tmp_path):
+    def run(files, *options, severity="error"):
+        write(tmp_path / "repo", files)
+        items = json.loads(stackd("validate", "-f", str(tmp_path / "repo"), "-o", "json", *options).out)["items"]
+        return [(one["code"], one["line"]) for one in items if one["severity"] == severity]
+
+    return run
+
+
+@pytest.mark.parametrize("options", [(), ("--git",)])
+def test_each_refused_stack_is_reported_once(validate, options):
+    files = {
+        "a.yaml": app(more="depends_on: [databse]") + "networks: {default: {name: shared}}",
+        "b.yaml": app(more="secrets: [s]") + "secrets: {s: {file: './s.enc#pasword'}}",
+        "c.yaml": app(more="secrets: [s], privileged: true") + "secrets: {s: {external: true}}",
+        "d.yaml": app() + "networks: {default: {name: shared, external: true}}",
+        "s.enc": sealed("x"),
+    }
+    assert [code for code, _ in validate(files, *options)] == ["deploy.depends.missing", "secret.file.value"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        EVERYTHING,
+        "settings: {cert_expiry: 30d, acme: {email: a@example.test, challenge: dns-01, hook: /opt/only-on-managers}}",
+        "sources: {own: {manages_cluster: true, ssh_key: ./word.enc, known_hosts: x}, other: {token: ./word.enc}}",
+    ],
+    ids=["everything", "hook", "logins"],
+)
+def test_valid_cluster_file_needs_no_key(validate, text):
+    assert validate(FILES | {CLUSTER_FILE: text}, "--git") == validate({}, severity="warning") == []
+
+
+def test_each_refused_entry_of_a_cluster_file_is_reported_with_its_line(validate):
+    text = """settings:
+      backup: {to: offsite, schedule: every day}
+      ingress: {trusted_proxies: [192.0.2.0/42]}
+      history: 7\nsources:
+      ops: {signers: ./allowed_signers, manages_cluster: true}
+      live: {after: ops}
+    """
+    assert sorted(line for _, line in validate({CLUSTER_FILE: text}, "--git")) == [2, 3, 6]
+
+
+def test_object_that_a_command_may_have_created_gets_only_a_warning(validate):
+    text = "settings: {backup: {to: offsite}, notify: [chat]}\nenvironments: {live: {users: [ci], sources: [main]}}"
+    assert (validate({CLUSTER_FILE: text}), len(validate({}, severity="warning"))) == ([], 4)
+
+
+def test_stacks_conflict_with_the_cluster_file_only_in_a_git_source(validate):
+    files = {CLUSTER_FILE: "networks: {edge: {}}", "a.yaml": app() + "networks: {default: {name: edge}}"}
+    assert (validate(files), validate({}, "--git")) == ([], [("deploy.object.owned", 0)])
+
+
+@pytest.mark.needs("git")
+def test_cluster_file_cannot_use_what_git_ignores(validate, tmp_path):
+    Repository(tmp_path / "repo")
+    files = {CLUSTER_FILE: "configs: {motd: {file: ./motd}}", "motd": "hello", ".gitignore": "motd"}
+    assert validate(files, "--git") == [("spec.file.missing", 1)]
