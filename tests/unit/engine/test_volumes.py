@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RemoveService, RemoveStack, Wake
+from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveService, RemoveStack, Wake
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.volumes import hold_volumes, reconcile_volumes
 from stackd.engine.state.draft import drafting
@@ -316,3 +316,22 @@ def test_pending_task_names_the_node_that_another_service_has_just_pinned_their_
     cluster.deploy(("backup", a_database(placement=NOWHERE), settings(1)), ("web", a_database(), settings(1)))
     (task,) = cluster.live()
     assert f"volume shop_data is on host{number_of(task.node_id)}" in pending_reason(cluster, "shop_backup")[1]
+
+
+@pytest.mark.parametrize("name", ["shop_data", "shop_data-{{.Task.Slot}}"])
+@pytest.mark.parametrize("others", ["running", "scaled to 0", "drained"])
+def test_release_of_a_lost_copy_leaves_the_copies_on_connected_nodes_to_their_replicas(name, others) -> None:
+    cluster, member = ToyCluster(nodes=3), a_database("v1", a_volume(name))
+    cluster.run(member, settings(3))
+    cluster.settle()
+    before = {copy.node_id: copy.holders for copy in cluster.view.copies_of(name)}
+    cluster.crash(3)
+    if others == "scaled to 0":
+        cluster.run(member, settings(0))
+    elif others == "drained":
+        cluster.drain(1)
+    cluster.rounds(50, SECOND)
+    cluster.submit(ReleaseVolume(name=name, principal=SYSTEM))
+    after = {copy.node_id: copy.holders for copy in cluster.view.copies_of(name)}
+    assert after["node3"] == ()
+    assert all(before[node][0] in after[node] for node in ("node1", "node2"))

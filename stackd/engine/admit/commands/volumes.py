@@ -5,6 +5,7 @@ and deleting unused copies.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import IntEnum, auto
 
 import msgspec
 
@@ -33,7 +34,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import PauseReason, VolumeLocation
+from stackd.engine.state.values import Availability, NodeState, PauseReason, VolumeLocation
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     as_next_generation,
@@ -42,8 +43,20 @@ from stackd.engine.state.volume_copies import (
     is_gone,
     is_stale,
     lineage_on_disk,
+    mismatch_of,
     replaced_copies,
 )
+
+
+class _Loss(IntEnum):
+    """Why a replica can't use its copy of a volume, from the most to the least recoverable."""
+
+    NONE = auto()
+    NODE_INACTIVE = auto()
+    UNUSABLE = auto()
+    NODE_SILENT = auto()
+    NODE_DOWN = auto()
+    GONE = auto()
 
 
 def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
@@ -56,15 +69,36 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
         _give_up(draft, [copy for copy in draft.copies_of(given.name) if copy.candidacy is Candidacy.FOUND])
         pause_backups(draft, given.name, PauseReason.RELEASED)
         message = "the new volume may start empty"
-    elif copies := [copy for copy in _copies(draft, given.name) if not is_stale(copy)]:
+    elif copies := _copies_to_release(draft, given.name):
         _give_up(draft, copies)
-        message = "volume released; its tasks may start without the data"
+        nodes = ", ".join(copy.hostname or copy.node_id for copy in copies)
+        message = f"volume released on {nodes}; its tasks may start without the data"
     else:
         return Applied(changed=False)
     record_decision(draft, given.name)
     draft.event("volume.released", given.name, message, principal=given.principal)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _copies_to_release(view: View, name: str) -> list[Volume]:
+    """Return the copies that a release without `to` gives up: those that are most certainly lost, so that the other replicas
+    keep their data. A disputed copy belongs to no replica, and would block the empty start that the user has chosen.
+    """
+    copies = [copy for copy in _copies(view, name) if not is_stale(copy)]
+    worst = max((_loss_of(view, copy) for copy in copies if copy.holders), default=_Loss.NONE)
+    return [copy for copy in copies if _loss_of(view, copy) >= worst or copy.candidacy is Candidacy.DISPUTED]
+
+
+def _loss_of(view: View, copy: Volume) -> _Loss:
+    node, status = view.nodes.get(copy.node_id), view.node_statuses.get(copy.node_id)
+    if node is None or status is None or is_gone(copy):
+        return _Loss.GONE
+    if status.state is not NodeState.READY and not status.is_unhealthy:
+        return _Loss.NODE_DOWN if status.state is NodeState.DOWN else _Loss.NODE_SILENT
+    if status.state is not NodeState.READY or mismatch_of(copy) is not None:
+        return _Loss.UNUSABLE
+    return _Loss.NONE if node.availability is Availability.ACTIVE else _Loss.NODE_INACTIVE
 
 
 def _waits_for_decision(view: View, name: str) -> bool:
