@@ -46,7 +46,11 @@ from stackd.cli.render.formats import document
 )
 @click.option("--push", is_flag=True, help="Push the commit. If another push comes first, repeat the edit on top of it.")
 @click.option(
-    "--branch", default="", metavar="NAME", callback=reject_empty, help="Branch to push to (default: the current one)."
+    "--branch",
+    default="",
+    metavar="NAME",
+    callback=reject_empty,
+    help="Branch to push to or create (default: the current one).",
 )
 @output_option("table", "json")
 @pass_invocation

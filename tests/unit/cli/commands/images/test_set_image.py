@@ -156,10 +156,41 @@ def test_detached_checkout_needs_a_branch(push):
     assert git("origin", "log", "-1", "--format=%s") == "Ship it"
 
 
-def test_slow_pipeline_does_not_replace_the_build_of_a_later_commit(push):
-    older = git("job", "rev-parse", "HEAD")
-    git("shop", "commit", "--allow-empty", "-m", "second")
+def push_empty_commit():
+    git("shop", "commit", "--allow-empty", "-m", "later")
     git("shop", "push", "origin", "HEAD:main")
-    assert push("shop", f"shop/web:{git('shop', 'rev-parse', 'HEAD')}").code == 0
+    return git("shop", "rev-parse", "HEAD")
+
+
+@pytest.mark.parametrize("tag", ["{}", "20260102-{:.8}", "build{:.7}", "{:.7}20260102", "v1.2-3-g{:.9}-1767312000"])
+def test_slow_pipeline_does_not_replace_the_build_of_a_later_commit(push, tag):
+    older = tag.format(git("job", "rev-parse", "HEAD"))
+    assert push("shop", f"shop/web:{tag.format(push_empty_commit())}").code == 0
     assert "built from a later commit" in push("job", f"shop/web:{older}").err
     assert push("shop", f"shop/web:{older}").code == 0
+
+
+def test_reused_shallow_checkout_with_a_gap_in_its_history_can_push(push):
+    push_empty_commit()
+    push_empty_commit()
+    git("job", "fetch", "--depth=1", "origin", "main")
+    result = push("job", "shop/web:2")
+    assert result.code == 0, result.err
+    assert git("origin", "log", "--format=%s").splitlines() == ["Deploy shop/web:2", "later", "later", "first"]
+
+
+@pytest.mark.parametrize("tracks", [True, False])
+def test_branch_that_the_remote_lacks_is_created_for_a_pull_request(push, tracks):
+    if not tracks:
+        git("job", "update-ref", "-d", "refs/remotes/origin/main")
+    assert "Created the branch deploy-2" in push("job", "shop/web:2", "--branch", "deploy-2").err
+    assert push("shop", "shop/api:2", "--branch", "deploy-2").code == 0
+    assert git("origin", "log", "--format=%s", "main..deploy-2").splitlines() == ["Deploy shop/api:2", "Deploy shop/web:2"]
+
+
+def test_new_branch_publishes_no_other_commits_and_its_refusal_is_shown(push):
+    git("shop", "commit", "--allow-empty", "-m", "mine")
+    assert "commits that are not on the default branch" in push("shop", "shop/web:2", "--branch", "deploy-2").err
+    hook("origin/hooks/pre-receive", "echo protected >&2; exit 1")
+    assert "protected" in push("job", "shop/web:2", "--branch", "deploy-2").err
+    assert git("origin", "branch") == "* main"
