@@ -45,6 +45,10 @@ class LocalStack:
     def environment(self) -> str:
         return self.selection.environment
 
+    @property
+    def images(self) -> dict[str, str]:
+        return {name: service.image for name, service in self.loaded.document.services.items()}
+
     def with_contents(self, contents: Mapping[Path, bytes]) -> LocalStack:
         """Load the stack again as if the files at these resolved paths had these contents. Raises SpecErrors."""
         files = _EditedFiles(Path(self.candidate.files.directory), contents)

@@ -40,6 +40,7 @@ from stackd.cli.render.formats import document
 )
 @click.option("--environment", default="", metavar="NAME", callback=reject_empty, help="Change only this environment.")
 @click.option("--pin", is_flag=True, help="Append the tag's current digest. Uses the credentials of `docker login`.")
+@click.option("--allow-side-effects", is_flag=True, help="Accept changes outside the services whose image changes.")
 @click.option("--commit", is_flag=True, help="Commit the changed files, and no others.")
 @click.option(
     "-m", "--message", default="", metavar="TEXT", callback=reject_empty, help="Commit message (default: Deploy IMAGE)."
@@ -62,6 +63,7 @@ def set_image(
     services: tuple[str, ...],
     environment: str,
     pin: bool,
+    allow_side_effects: bool,
     commit: bool,
     message: str,
     push: bool,
@@ -70,7 +72,8 @@ def set_image(
     """Change an image's tag in stack files.
 
     Every service that uses the repository of IMAGE gets its tag. The tag is replaced where it is written: in a stack file, an
-    anchor, an overlay or .env. Nothing is written if anything else would change. No daemon is needed.
+    anchor, an overlay or .env. Images that share its version variable change with it. If anything outside these services would
+    change, it is listed and nothing is written. No daemon is needed.
     """
     # Imported on demand: the other image commands start without the stack file parser.
     from stackd.cli.image_edit.edit import ImageRequest, prepare_edit, write_files
@@ -80,7 +83,7 @@ def set_image(
         raise click.UsageError(f"{'--push' if push else '--message'} needs --commit")
     if branch and not push:
         raise click.UsageError("--branch needs --push")
-    request = ImageRequest(paths, _pinned(image) if pin else image, services, environment)
+    request = ImageRequest(paths, _pinned(image) if pin else image, services, environment, allow_side_effects)
     message = message or f"Deploy {image}{f' to {environment}' if environment else ''}"
     first = Path(paths[0])
     checkout = Checkout(first if first.is_dir() else first.parent) if commit else None
@@ -91,13 +94,18 @@ def set_image(
     else:
         checkout.commit(edit := prepare_edit(request), message)
     head = checkout.head() if checkout is not None else ""
+    for image_left in edit.unread:
+        click.echo(f"warning: {image_left}", err=True)
     if invocation.output == "json":
-        click.echo(document("ImageEdit", {"image": request.image, "items": edit.changes, "commit": head}))
+        fields = {"items": edit.changes, "commit": head, "side_effects": edit.side_effects, "unread": edit.unread}
+        click.echo(document("ImageEdit", {"image": request.image, **fields}))
     elif not edit.changes:
         click.echo(f"The image is already {request.image}.")
     else:
         for line in dict.fromkeys(f"{one.file}: {one.service}: {one.before} -> {one.after}" for one in edit.changes):
             click.echo(line)
+        for effect in edit.side_effects:
+            click.echo(f"Also changed {effect}.")
         if commit:
             click.echo(f"{'Pushed' if push else 'Committed'} {head}.")
 

@@ -40,6 +40,8 @@ LAYOUTS = {  # § marks each place that must change
     "variable": {"stack.yaml": WEB % "${R}/web:${TAG:?set it}", ".env": "TAG=0\nR=shop\nexport TAG='§' # 1\nMY_TAG=1\n"},
     "whole": {"stack.yaml": WEB % "$I", ".env": "I=shop/web:§", ".env.staging": "I=shop/web:§", ".env.example": "I=shop/web:1"},
     "default": {"stack.yaml": WEB % "shop/web:${TAG:-§}"},
+    "own key": {"stack.yaml": WEB % "&i shop/web:§\n    environment: {A: *i}"},
+    "own config": {"stack.yaml": WEB % "shop/web:$T\n    configs: [c]\nconfigs: {c: {file: .env}}", ".env": "T=§"},
     "required": {"stack.yaml": WEB % "shop/web:§\n    hostname: ${NUMBER:?}"},
 }
 ENCODINGS = {
@@ -67,9 +69,9 @@ def test_only_the_tag_changes_wherever_it_is_written(stackd, layout, encoding):
         ({"stack.yaml": WEB % "shop/webb:1"}, (), 'did you mean "shop/webb"'),
         ({"stack.yaml": TWO}, ("--service", "web", "--service", "api"), 'no service named "api"'),
         ({"stack.yaml": TWO}, ("--environment", "nope"), "unknown environment"),
-        ({"stack.yaml": WEB % "&i shop/web:1\n    environment: {A: *i}"}, (), "change services.web.environment"),
+        ({"stack.yaml": WEB % "${R}/web:1"}, (), "shop_web: ${R}/web:1 needs R"),
         ({"stack.yaml": WEB % "&i shop/web:1\n  job: {image: *i}"}, ("--service", "web"), "change services.job.image"),
-        ({"stack.yaml": WEB % "shop/web:$T\n  db: {image: 'db:$T'}", ".env": "T=1"}, (), "change services.db.image"),
+        ({"stack.yaml": WEB % "shop/web:$T\n  db: {image: 'db:$T'}", ".env": "T=1"}, ("--service", "web"), "db.image"),
         ({"stack.yaml": WEB % "shop/web:$T\n  db: {image: db, env_file: .env}", ".env": "T=1"}, (), "services.db.environment"),
         ({"stack.yaml": TWO, ".env.staging": ""}, ("--environment", "staging"), "outside staging"),
         ({"stack.yaml": WEB % "shop/web:${A:-${B:-1}}"}, (), "nested"),
@@ -93,6 +95,51 @@ def test_one_environment_is_changed_in_its_own_file_which_keeps_its_mode_and_sym
     result = stackd("image", "set", "-f", "shop", "shop/web:2", "--environment", "staging", "-o", "json")
     assert [(one["service"], one["file"]) for one in json.loads(result.out)["items"]] == [("shop_web", "shop/.env.staging")]
     assert (contents()[".env"], contents()["tags"], Path("shop/tags").stat().st_mode & 0o777) == (b"T=1", b"T=2", 0o640)
+
+
+SHARED = WEB % "shop/web:$T\n    env_file: .env\n  api: {image: 'shop/api:${T}-slim', labels: {version: $T}}"
+
+
+def test_images_that_share_a_version_variable_change_together_and_are_listed(stackd):
+    write({"stack.yaml": SHARED, ".env": "T=1"})
+    assert stackd("image", "set", "-f", "shop", "shop/web:2").out.splitlines() == [
+        "shop/.env: shop_api: shop/api:1-slim -> shop/api:2-slim",
+        "shop/.env: shop_web: shop/web:1 -> shop/web:2",
+    ]
+
+
+def test_digest_never_reaches_another_repository_through_a_shared_variable(stackd):
+    write({"stack.yaml": SHARED.replace("-slim", ""), ".env": "T=1"})
+    result = stackd("image", "set", "-f", "shop", "--allow-side-effects", f"shop/web:2@sha256:{'a' * 64}")
+    assert ("would give shop_api the image" in result.err, contents()[".env"]) == (True, b"T=1")
+
+
+def test_effects_on_other_services_are_all_listed_and_can_be_accepted(stackd):
+    write({"stack.yaml": SHARED + "  db: {image: db, env_file: .env, hostname: db$T}", ".env": "T=1"})
+    keys = ["services.db.environment.T", "services.db.hostname"]
+    refused = stackd("image", "set", "-f", "shop", "shop/web:2")
+    assert (refused.code, contents()[".env"]) == (1, b"T=1")
+    assert all(text in refused.err for text in (*keys, "--allow-side-effects"))
+    result = stackd("image", "set", "-f", "shop", "shop/web:2", "--allow-side-effects", "-o", "json")
+    assert ([one["key"] for one in json.loads(result.out)["side_effects"]], contents()[".env"]) == (keys, b"T=2")
+
+
+def test_every_image_that_cannot_be_read_is_named(stackd):
+    images = {"a": "${R}/web:1", "b": "${R}web:1", "c": "${I:?}", "d": "${R:-library}/db:1"}
+    services = "".join(f"  {name}: {{image: '{image}'}}\n" for name, image in images.items())
+    write({"stack.yaml": WEB % "shop/web:1" + services + "include: [gone.yaml]"})
+    result = stackd("image", "set", "-f", "shop", "shop/web:2", "-o", "json")
+    assert [one["service"] for one in json.loads(result.out)["unread"]] == ["a", "b", "c", ""]
+    assert "warning: cannot read the image of shop_a: ${R}/web:1 needs R" in result.err
+    assert "gone.yaml" in result.err
+
+
+def test_huge_variables_file_is_refused_without_reading_it_whole(stackd):
+    write({"stack.yaml": TWO})
+    with open("shop/.env", "wb") as file:
+        file.truncate(2**40)
+    result = stackd("image", "set", "-f", "shop", "shop/web:2")
+    assert (result.code, "is larger than" in result.err) == (1, True)
 
 
 def git(folder, *arguments):
