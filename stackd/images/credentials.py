@@ -27,13 +27,15 @@ _DOCKER_HUB_AUTH_KEY = f"https://index.{DEFAULT_REGISTRY}/v1/"
 _TOKEN_USER = "<token>"
 _HELPER = re.compile(r"[\w.-]+")
 _HELPER_SECONDS = 30.0
+_HELPER_ERROR_LENGTH = 400
+_NOT_FOUND = b"credentials not found in native keychain"
 _SYSTEM_CERTIFICATES = Path("/etc/docker/certs.d")
 
 
 @dataclass(frozen=True, slots=True)
 class RegistryCredentials:
     """Registry credentials: a user and password, or an identity token. `error` says why the lookup failed; the pull is then
-    tried anonymously.
+    tried with the login in config.json, or anonymously.
     """
 
     user: str = ""
@@ -78,20 +80,21 @@ def find_credentials(registry: str, folder: Path, cluster_login: RegistryLogin |
     """
     if cluster_login is not None and (cluster_login.user or cluster_login.token):
         return RegistryCredentials(cluster_login.user, cluster_login.password, cluster_login.token)
+    failure = ""
     try:
         config = msgspec.json.decode((folder / "config.json").read_bytes(), type=_Config)
         helpers = {normalize_registry(address): helper for address, helper in config.cred_helpers.items()}
-        if (helper := helpers.get(registry, config.creds_store)) and (
-            credentials := _query_helper(helper, registry)
-        ) is not None:
-            return credentials
+        if (helper := helpers.get(registry, config.creds_store)) and (found := _query_helper(helper, registry)) is not None:
+            if not found.error:
+                return found
+            failure = f"no credentials for {registry}: {found.error}"
         entry = next((entry for address, entry in config.auths.items() if normalize_registry(address) == registry), _Entry())
         user, _, secret = base64.b64decode(entry.auth).decode().partition(":")
     except FileNotFoundError:
         return RegistryCredentials()
     except (OSError, ValueError, subprocess.TimeoutExpired) as error:  # unreadable config or bad helper output
         return RegistryCredentials(error=f"no credentials for {registry}: {error}")
-    return RegistryCredentials(user or entry.username, secret or entry.password, entry.identitytoken)
+    return RegistryCredentials(user or entry.username, secret or entry.password, entry.identitytoken, failure)
 
 
 def _query_helper(helper: str, registry: str) -> RegistryCredentials | None:
@@ -105,7 +108,12 @@ def _query_helper(helper: str, registry: str) -> RegistryCredentials | None:
     except FileNotFoundError:
         raise ValueError(f"{command[0]} isn't installed") from None
     if result.returncode:
-        return None
+        if _NOT_FOUND in result.stdout and not result.stderr.strip():
+            return None
+        # The protocol puts errors on stdout, but the helpers of cloud registries explain them on stderr.
+        output = result.stderr.strip() or result.stdout.partition(b"{")[0]  # JSON may contain the secret
+        reason = " ".join(output.decode(errors="replace").split())[:_HELPER_ERROR_LENGTH]
+        return RegistryCredentials(error=f"{command[0]} failed: {reason or f'exit status {result.returncode}'}")
     credentials = msgspec.json.decode(result.stdout, type=_HelperOutput)
     return (
         RegistryCredentials(token=credentials.secret)

@@ -20,6 +20,7 @@ from stackd.images.logins import RegistryLogin, RegistryLogins
 from stackd.images.model import Image, Platform
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.store import ImageStore
+from stackd.manager.views.hints import advice_on
 from tests.support.images.archives import tar_of
 from tests.support.pki.certificates import Authority
 from tests.support.servers.registry import FakeRegistry
@@ -154,6 +155,28 @@ def test_pull_obtains_a_bearer_token_with_a_password_or_an_identity_token(
         log_in(tmp_path, address, **entry)
         assert machine_of(store, pull(store, f"{address}/shop/web:1", tmp_path)) == "amd64"
         assert sum(path == "/token" for path, _, _ in registry.requests) == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("echo the role has expired >&2; echo credentials not found in native keychain", "failed: the role has expired)"),
+        ("echo the keyring is locked", "failed: the keyring is locked)"),
+        ("""echo '{"Secret": "s3cret"}'""", "failed: exit status 1)"),
+        ("echo credentials not found in native keychain", "without a login"),
+    ],
+)
+def test_denied_pull_shows_the_error_of_the_credential_helper(store, tmp_path, monkeypatch, script, reason) -> None:
+    helper = tmp_path / "docker-credential-test"
+    helper.write_text(f"#!/bin/sh\n{script}\nexit 1\n")
+    helper.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    (tmp_path / "config.json").write_text('{"credsStore": "test"}')
+    with with_test_image(FakeRegistry("ann:s3cret")).serving() as address, pytest.raises(StackdError) as caught:
+        pull(store, f"{address}/shop/web:1", tmp_path)
+    assert caught.value.message.endswith(reason)
+    for hint in (caught.value.hint, advice_on(caught.value.message).text):
+        assert ("credential helper" if "failed" in reason else "registry login") in hint
 
 
 def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
