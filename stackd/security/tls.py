@@ -1,19 +1,21 @@
 """Builds TLS 1.3 `ssl.SSLContext` objects from in-memory certificates and keys.
 
-The `ssl` module loads certificates only from files, so they are passed through a memfd that has no name on disk.
+The `ssl` module loads certificates only from files, so they are passed through a memfd that has no name on disk. A client on
+macOS uses a private temporary file.
 """
 
 from __future__ import annotations
 
-import os
 import ssl
-from collections.abc import Callable, Mapping
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.security.identity import CertificateInfo, identity_of
-from stackd.util.syscalls import memfd_create
+from stackd.util.syscalls import HAS_MEMFD, memfd_create
 
 
 class CertificateBundle(Protocol):
@@ -107,12 +109,18 @@ def _instant(text: str) -> Instant:
 
 def _load_certificate(context: ssl.SSLContext, material: CertificateBundle) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    descriptor = memfd_create("certificate")
     try:
-        os.write(descriptor, material.certificate + b"\n" + material.key)
-        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+        with _as_file(material.certificate + b"\n" + material.key) as path:
+            context.load_cert_chain(path)
     except ssl.SSLError as exc:
         raise StackdError("security.certificate.bad", f"cannot load the TLS certificate and key: {exc.reason}") from exc
-    finally:
-        os.close(descriptor)
     return context
+
+
+@contextmanager
+def _as_file(data: bytes) -> Iterator[str]:
+    """Yield a path from which only this user can read `data`."""
+    with open(memfd_create("certificate"), "wb") if HAS_MEMFD else tempfile.NamedTemporaryFile() as file:
+        file.write(data)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}" if HAS_MEMFD else file.name

@@ -16,6 +16,9 @@ _MFD_CLOEXEC = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
+HAS_MEMFD = hasattr(_libc, "memfd_create")
+"""False on macOS, where only the client runs."""
+
 
 def memfd_create(name: str) -> int:
     """Create an anonymous in-memory file, and return its descriptor, which is closed on exec."""

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.fakes.oidc_issuer import oidc_issuer
+from tests.support.hosts import macos_client
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.node import STACKD, WAIT_SECONDS
 from tests.support.images.archives import busybox_image
@@ -159,3 +160,22 @@ def test_command_that_outlasts_its_certificate_logs_in_again_after_the_issuer_ro
         done = job(leader, variables | issuer.actions_variables, *STACKD, "apply", "-f", file)
         assert done.returncode == 0, done.stderr
     assert len([event for event in leader.events() if event.kind == "user.login"]) >= 2
+
+
+def test_remote_commands_work_without_the_calls_that_only_linux_has(cluster: Cluster) -> None:
+    node = cluster.leader()
+    token = admin(node, "user", "add", "laptop", "--role", "admin", "--token").strip()
+
+    def laptop(*arguments: str, address: str = node.address) -> subprocess.CompletedProcess[str]:
+        variables = {"STACKD_CONTEXT": token, "STACKD_HOST": f"tcp://{address}"}
+        return job(node, variables, sys.executable, "-P", macos_client.__file__, *arguments)
+
+    for command in (
+        *((verb, "-f", stack_file(node, "notes")) for verb in ("validate", "plan", "apply")),
+        *(("status",), ("history",), ("logs", "notes_web"), ("exec", "notes_web", "true"), ("stack", "rm", "notes")),
+    ):
+        done = laptop(*command)
+        assert done.returncode == 0, done
+    closed = f"{node.address.rpartition(':')[0]}:1"
+    done = laptop("stack", "ls", address=closed)
+    assert (closed in done.stderr, "Traceback" in done.stderr) == (True, False), done
