@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
@@ -20,12 +20,12 @@ from stackd.spec.names import Named, name_of, scoped
 from stackd.spec.path_problems import PathProblems
 
 
-def check(document: StackDocument, stack: str, problems: PathProblems) -> None:
-    """Report conflicts within and between the services of the stack named `stack`."""
+def check(document: StackDocument, stack: str, problems: PathProblems, suffix: str = "") -> None:
+    """Report conflicts within and between the services of the stack named `stack`, which ends in the environment's `suffix`."""
     if not document.services and not problems.form_is_wrong:
         _report_no_services(document, problems)
     for service in document.services.values():
-        _check_scoped_name(stack, service.name, problems)
+        _check_scoped_name(stack, service.name, document.services, suffix, problems)
         check_service(service, problems)
     check_ports(document.services.values(), problems)
     check_routes(document.services.values(), problems)
@@ -60,11 +60,20 @@ def _report_no_services(document: StackDocument, problems: PathProblems) -> None
     problems.key_error("spec.services.missing", message, "services", hint)
 
 
-def _check_scoped_name(stack: str, service: str, problems: PathProblems) -> None:
+def _check_scoped_name(stack: str, service: str, services: Iterable[str], suffix: str, problems: PathProblems) -> None:
     name = scoped(stack, service)
     if stack and len(name) > shorthand.MAX_NAME:
         message = f'the full service name "{name}" is longer than {shorthand.MAX_NAME} characters'
-        problems.key_error("spec.name.bad", message, f"services.{service}", "use a shorter name")
+        problems.key_error("spec.name.bad", message, f"services.{service}", _shorter_name_hint(stack, services, suffix))
+
+
+def _shorter_name_hint(stack: str, services: Iterable[str], suffix: str) -> str:
+    """Propose a stack name that leaves room for the environment's suffix and for every service."""
+    room = shorthand.MAX_NAME - len(scoped(stack, max(services, key=len))) + len(stack) - len(suffix)
+    if room < 1:
+        return f"give the services names of at most {shorthand.MAX_NAME - len(stack) - 1} characters"
+    name = stack[:room].rstrip("-_")
+    return f"shorten the stack's name: write `name: {name}` at the top of the file, or pass `-p {name}`"
 
 
 def _check_names(stack: str, section: str, items: Mapping[str, Named], problems: PathProblems) -> None:

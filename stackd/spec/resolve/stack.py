@@ -73,7 +73,7 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     document = with_inherited_volumes(document, path_problems)
     resolver = _Resolver(document, stack, around, path_problems)
     spec = with_dialect(resolver.spec(), written, around, path_problems)
-    check(document, stack, path_problems)
+    check(document, stack, path_problems, around.named_environment.suffix)
     check_canaries(spec, path_problems)
     if not problems.errors():
         warn_of_dialect(stack, written, around, path_problems)
