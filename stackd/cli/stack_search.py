@@ -15,6 +15,7 @@ import click
 from stackd.base.errors import Problem, StackdError
 from stackd.cli.core.options import StackSelection
 from stackd.cli.enclosing_source import enclosing_source
+from stackd.cli.piped_file import STDIN, PipedFiles
 from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
 from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
@@ -236,6 +237,9 @@ def _explicit_file(path: Path, selection: StackSelection) -> Candidate:
     """
     folder = path.resolve().parent
     project = folder if selection.project_directory is None else Path(selection.project_directory).resolve()
+    if str(path) == STDIN:
+        name = _display_path(derived_name("stack.yaml", project.name))
+        return _in_enclosing_source(Candidate(PipedFiles(), STDIN, "<stdin>", name, was_named=True), selection)
     is_derived = is_conventional(path.name) or ("." in path.stem and is_variant(path.name) and ".override." not in path.name)
     name = derived_name(path.name, project.name) if is_derived else path.stem
     files = DirectoryFiles(folder, confined=False)

@@ -242,7 +242,7 @@ _FILE_OPTIONS = (
         "paths",
         multiple=True,
         metavar="PATH",
-        help="Stack file, or directory to search for stack files (repeatable).",
+        help="Stack file (- for stdin), or directory to search for stack files (repeatable).",
     ),
     click.option(
         "-n", "--name", metavar="NAME", help="Stack name to use if the files set none. Merges all files into one stack."
