@@ -23,6 +23,7 @@ from stackd.images.endpoints import DAEMON_CONFIG, Endpoint, is_loopback
 from stackd.images.logins import RegistryLogin
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.reference import ImageReference
+from stackd.images.rejected_login import RejectedLoginError
 from stackd.util.http import Redirects, opener, origin_of, retry_after_seconds
 
 DENIED = "image.registry.denied"
@@ -168,7 +169,11 @@ class RegistrySession:
     def _convert_http_error(self, http_error: urllib.error.HTTPError) -> StackdError:
         where = f"{self.endpoint.name}/{self._reference.repository}"
         if http_error.code in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            return self._denied()
+            # Docker Hub answers with this for a repository that doesn't exist.
+            lacks_scope = "insufficient_scope" in http_error.headers.get("WWW-Authenticate", "")
+            denied, has_login = self._denied(), self._credentials.basic or self._credentials.token
+            is_rejected = has_login and self._reference.repository and not lacks_scope
+            return RejectedLoginError(self.endpoint.name, denied.message) if is_rejected else denied
         if http_error.code == HTTPStatus.NOT_FOUND:
             text = f"{where} has no tag or digest {self._reference.version}"
             return StackdError(MISSING, text, hint="check the image name and tag")

@@ -18,6 +18,7 @@ import msgspec
 
 from stackd.base.errors import Retry, StackdError
 from stackd.images.rate_limit import RateLimitError
+from stackd.images.rejected_login import RejectedLoginError
 from stackd.spec.stack import ContainerSpec, TaskSpec
 from stackd.util.retry import Backoff
 
@@ -103,7 +104,9 @@ class ImagePulls:
         try:
             await asyncio.shield(asyncio.wrap_future(pull))
         except StackdError as error:
-            if error.retry is Retry.LATER and error.code.startswith("image.registry."):
+            if isinstance(error, RejectedLoginError):
+                error.retry = Retry.LATER  # unlike a command, a task can wait for the login to be renewed
+            if error.retry is Retry.LATER and error.code.startswith("image."):
                 self._pause(key, login, error)
             raise
         self._pauses.pop(key, None)

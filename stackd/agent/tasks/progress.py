@@ -60,9 +60,10 @@ class TaskProgress:
             self._task = msgspec.structs.replace(self._task, status=status)
             self._report(status)
 
-    def set_error(self, error: str) -> None:
+    def set_error(self, fault: TaskFault) -> None:
         """Report a transient error without changing the task's state."""
-        self.amend(msgspec.structs.replace(self.status, at=self._clock.now(), error=error))
+        lacks_image = fault.code.startswith("image.")
+        self.amend(msgspec.structs.replace(self.status, at=self._clock.now(), error=fault.message, lacks_image=lacks_image))
 
     def set_message(self, message: str, *, handle: TaskHandle | None = None) -> None:
         """Update the status message without changing the task's state."""
@@ -115,6 +116,7 @@ class TaskProgress:
             oom_kills=before.oom_kills,
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
+            lacks_image=before.lacks_image and state is TaskState.SHUTDOWN,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )
 

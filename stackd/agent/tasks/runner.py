@@ -263,7 +263,7 @@ class TaskRunner:
             log.info(
                 "task operation failed, retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
             )
-            self._task.set_error(fault.message)
+            self._task.set_error(fault)
 
 
 async def _until_cancelled() -> None:

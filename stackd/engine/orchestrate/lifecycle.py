@@ -6,6 +6,7 @@ rules run in order, and each sees the results of the earlier ones:
   - A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
   - When the new task of a move has stayed up or times out, the old task is stopped.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
+  - A task whose node keeps failing to pull its image is scheduled again.
   - A task that has ended is replaced if its restart policy allows.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.
 
@@ -19,6 +20,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.time import Instant, after
+from stackd.engine.orchestrate.failed_pulls import pull_given_up_at
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
@@ -51,6 +53,7 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
         _drop_prepared(slots, slot)
         _finish_moves(slots, slot)
     _evict(slots, slot)
+    _leave_failed_pulls(slots, slot)
     _restart_ended(slots, slot)
     if slots.service.settings.mode is ServiceMode.REPLICATED and len(slot.live) == 1:
         _finish_moves(slots, slot)  # the loss of the old task ends its replacement's probation
@@ -129,6 +132,16 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
             slots.stop(task, reason)
         else:
             _replace(own, slot, leaving, reason, evicted=True)
+
+
+def _leave_failed_pulls(slots: SlotSet, slot: Slot) -> None:
+    for task in slot.live:
+        due = pull_given_up_at(slots.draft, slot, task)
+        if 0 < due <= slots.draft.now:
+            own = _claim_slot(slots, slot, task, is_moving=True)
+            _replace(own, slot, slots.change(task, is_displaced=True), "the node cannot pull the image", evicted=True)
+        else:
+            slots.draft.wake(due, slots.service.id)
 
 
 def _restart_ended(slots: SlotSet, slot: Slot) -> None:

@@ -18,9 +18,9 @@ from stackd.engine.schedule.host_groups import HostGroups, Member
 from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.placement import TaskGroup
-from stackd.engine.schedule.spread import FAILURE_THRESHOLD
 from stackd.engine.slots.volumes import nodes_with_stale_copies
 from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.failures import FAILURE_THRESHOLD
 from stackd.engine.state.missing_volumes import awaited_restore
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.mounted_data import host_folders

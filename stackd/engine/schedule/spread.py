@@ -18,11 +18,7 @@ from typing import Protocol
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.node_info import NodeInfo
 from stackd.engine.state.constraints import ENGINE_LABEL, NODE_LABEL, spread_values
-
-FAILURE_THRESHOLD = 5
-"""Number of recent failures of a task spec on a node from which the scheduler chooses that node only if the spec keeps failing
-on all others too (semantics 12.6).
-"""
+from stackd.engine.state.failures import FAILURE_THRESHOLD
 
 Rank = tuple[int, int, int]
 

@@ -108,7 +108,8 @@ def with_transitioning_slots(view: View, service: Service, scope: Scope) -> Scop
     """Return the slots to reconcile (`scope`) plus those in which a task is replacing another or waiting to start."""
     if scope is None:
         return None
-    return scope | {slot_key(task) for task in view.transitioning_tasks(service.id)}
+    pulling = (task for task in view.tasks_without_image() if task.service_id == service.id)
+    return scope | {slot_key(task) for task in (*view.transitioning_tasks(service.id), *pulling)}
 
 
 def is_finished(view: View, slot: Slot) -> bool:

@@ -145,7 +145,7 @@ class Dirty:
 
     def mark_node(self, view: View, node: NodeId) -> None:
         """Mark everything affected by a node change: its tasks, its slot in each global service, and all pending tasks."""
-        for task in view.tasks_of_node(node):
+        for task in (*view.tasks_of_node(node), *view.tasks_without_image()):
             self.mark_slot(task.service_id, slot_key(task))
         for service in view.services.values():
             if service.settings.mode in GLOBAL_MODES:

@@ -16,19 +16,27 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.tables import Index
 
+FAILURE_THRESHOLD = 5
+"""Number of recent failures of a task spec on a node from which the scheduler chooses that node only if the spec keeps failing
+on all others too (semantics 12.6).
+"""
+
 
 class Failure(NamedTuple):
-    """The spec, node and time of a failed or rejected task."""
+    """The spec, node and time of a failed or rejected task, and the number of failures for which it counts."""
 
     spec: SpecDigest
     node_id: NodeId
     at: Instant
+    weight: int = 1
 
 
 def failure_of(task: Task | None, status: TaskStatus | None) -> Failure | None:
-    """Return the task's Failure record if it failed or was rejected, otherwise None."""
+    """Return the task's Failure record if it failed, was rejected or couldn't get its image, otherwise None."""
     if task is None or status is None or not task.node_id:
         return None
+    if status.lacks_image:  # its node retries by itself
+        return Failure(task.spec, task.node_id, status.at, FAILURE_THRESHOLD)
     return Failure(task.spec, task.node_id, status.at) if status.has_failed else None
 
 
@@ -57,10 +65,11 @@ class Failures:
     def add(self, failure: Failure, by: int) -> None:
         key = f"{failure.spec} {failure.node_id}"
         times = list(self._times.get(key) or ())
-        if by > 0:
-            insort(times, failure.at)
-        else:
-            times.remove(failure.at)
+        for _ in range(failure.weight):
+            if by > 0:
+                insort(times, failure.at)
+            else:
+                times.remove(failure.at)
         if times:
             self._times[key] = tuple(times)
             self._nodes.move(failure.node_id, (), (failure.spec,))

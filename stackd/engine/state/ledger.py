@@ -142,7 +142,7 @@ def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow
     return TaskAccount(
         charge_of(task, status, specs),
         attachments_held(task, status) if task.attachments else (),
-        failure_of(task, status) if status is not None and status.state > TaskState.RUNNING else None,
+        failure_of(task, status) if status is not None and (status.state > TaskState.RUNNING or status.lacks_image) else None,
         underway_of(task, status),
         running_of(task, status),
         run_of(task, status) if task.iteration else None,

@@ -43,7 +43,7 @@ from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import NodeState, RevisionState
+from stackd.engine.state.values import Availability, NodeState, RevisionState
 
 R = TypeVar("R")
 
@@ -109,7 +109,7 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return (*buckets, f"flux:{row.service_id}") if is_transitioning else buckets
         case TaskStatus():
             if row.state >= TaskState.ASSIGNED:
-                return ()
+                return ("imageless",) if row.lacks_image and row.state < TaskState.RUNNING else ()
             return ("waiting", "addressless") if row.reason.startswith(ADDRESSLESS) else ("waiting",)
         case Service():
             needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
@@ -126,7 +126,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             by_state = () if row.state is OutcomeState.CONVERGED else (f"outcome:{row.state}",)
             return by_state if row.rollback is None else (*by_state, "outcome:rolled-back")
         case Node():
-            return ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
+            entry = ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
+            return (*entry, "drained") if row.availability is Availability.DRAIN else entry
         case NodeStatus():
             return (f"node-state:{row.state}",)
         case Network():
@@ -287,6 +288,10 @@ class View:
         """Return the tasks that are not yet assigned to a node or, for global services, not yet confirmed on it."""
         return self._tasks("waiting", TaskStatus)
 
+    def tasks_without_image(self) -> list[Task]:
+        """Return the tasks whose nodes are retrying a failed pull."""
+        return self._tasks("imageless", TaskStatus)
+
     def number_unplaced(self, service: ServiceId) -> int:
         """Return the number of the service's tasks that should run but have no node yet."""
         return sum(1 for _ in self.keys(Task, f"unplaced:{service}"))
@@ -389,6 +394,9 @@ class View:
     def rolled_back_outcomes(self) -> list[ServiceOutcome]:
         """Return the outcomes of the services whose last change was rolled back."""
         return self._rows(ServiceOutcome, "outcome:rolled-back")
+
+    def drained_nodes(self) -> list[Node]:
+        return self._rows(Node, "drained")
 
     def ingress_nodes(self) -> list[Node]:
         """Return the nodes that have the `stackd.entry` label, which enables the HTTP ingress proxy. Nodes on which its value

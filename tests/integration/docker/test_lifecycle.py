@@ -14,7 +14,7 @@ import pytest
 
 from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
-from stackd.base.errors import Retry, TaskFault
+from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
@@ -142,7 +142,7 @@ def test_missing_command_fails_the_start_with_dockers_error_message(bench: Docke
     run(scenario)
 
 
-@pytest.mark.parametrize("image", ["nowhere.invalid/shop:1", "Not A Name", "sha256:" + "0" * 64])
+@pytest.mark.parametrize("image", ["Not A Name", "sha256:" + "0" * 64])
 def test_unavailable_image_fails_the_task_without_a_retry(bench: DockerHarness, run: Run, image: str) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=image)) as task:
@@ -151,6 +151,16 @@ def test_unavailable_image_fails_the_task_without_a_retry(bench: DockerHarness, 
             assert raised.value.retry is Retry.NEVER
             assert raised.value.code in ("agent.docker.image", "agent.docker.create")
             assert raised.value.message
+
+    run(scenario)
+
+
+def test_pull_from_an_unreachable_registry_is_retried(bench: DockerHarness, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.task(a_context(image="127.0.0.1:1/shop:1")) as task:
+            with pytest.raises(StackdError) as raised:
+                await task.prepare()
+            assert (raised.value.code, raised.value.retry) == ("image.registry.unreachable", Retry.LATER)
 
     run(scenario)
 

@@ -79,7 +79,7 @@ def test_container_exit_while_the_daemon_was_down_is_reported_with_its_code(benc
             found = await task.adopt()
             assert found is not None
             assert found.exit is not None
-            assert (found.exit.code, found.exit.error) == (4, "task: non-zero exit (4)")
+            assert (found.exit.code, found.exit.error) == (4, "task: non-zero exit (4): stopped by Docker Engine or the host")
             assert await task.wait() == found.exit
 
     run(scenario)

@@ -23,7 +23,7 @@ def test_unknown_image_pauses_the_rollout_with_the_docker_error_and_no_downtime(
     before = node.tasks("work_job")
 
     with node.watching() as seen:
-        file.write_text(file.read_text().replace("python:3-alpine", "localhost:1/nobody/has-this:1"))
+        file.write_text(file.read_text().replace("python:3-alpine", "localhost:1/nobody/has-this:1\n    pull_policy: never"))
         done = node.cli("apply", "-f", file)
 
     assert done.code == 5

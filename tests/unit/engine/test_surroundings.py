@@ -2,6 +2,7 @@
 
 import pytest
 
+from stackd.base.time import SECOND
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import RestartPolicy, ServiceMode
 from tests.support.builders.engine import ToyCluster, a_spec, once, settings
@@ -35,3 +36,31 @@ def test_reboot_does_not_repeat_a_task_that_may_never_restart():
     cluster = running(a_spec(restart=once()))
     reboot(cluster)
     assert not cluster.live()
+
+
+def restart_without_image(cluster):
+    """Crash the only replica, and let the node of its replacement fail to pull. Return that task."""
+    cluster.report(cluster.running()[0], TaskState.FAILED)
+    (task,) = cluster.live()
+    cluster.alive.discard(task.node_id)
+    cluster.report(task, TaskState.PREPARING)
+    cluster.report(task, TaskState.PREPARING, error="cannot pull v1: 503", lacks_image=True)
+    return task
+
+
+def test_replica_leaves_a_node_that_cannot_pull_without_using_an_attempt():
+    cluster = running(a_spec(restart=RestartPolicy(max_attempts=1, delay_ns=0)), nodes=2)
+    task = restart_without_image(cluster)
+    cluster.rounds(2, 10 * SECOND)
+    assert cluster.live() == [task]
+    cluster.round(10 * SECOND)
+    cluster.report(task, TaskState.SHUTDOWN)
+    cluster.until(cluster.running)
+    assert cluster.running()[0].node_id != task.node_id
+
+
+def test_replica_keeps_waiting_for_its_image_on_the_only_node():
+    cluster = running()
+    task = restart_without_image(cluster)
+    cluster.rounds(3, 60 * SECOND)
+    assert cluster.live() == [task]

@@ -192,6 +192,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and row.spec.lifecycle:
             dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
+        if reported.lacks_image != before.lacks_image:
+            dirty.mark_slot(task.service_id, slot_key(task))
         return _refresh(draft, before, _with_oom_kills(draft, task, before, reported))
     if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False
@@ -245,6 +247,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         oom_kills=reported.oom_kills,
         oom_killed_at=reported.oom_killed_at,
         failed_check=reported.failed_check,
+        lacks_image=reported.lacks_image,
         listeners=reported.listeners,
         serves_early=reported.serves_early,
         check_interval_ns=reported.check_interval_ns,

@@ -10,6 +10,7 @@ import pytest
 from stackd.agent.executor.pull_policy import ImagePulls
 from stackd.base.errors import Retry, StackdError
 from stackd.images.rate_limit import RateLimitError
+from stackd.images.rejected_login import RejectedLoginError
 from stackd.simulation.loop import run as in_virtual_time
 from stackd.spec.stack import ContainerSpec
 
@@ -51,3 +52,7 @@ def test_image_pull_waits_for_a_registry_rate_limit_to_end_unless_the_login_chan
 
 def test_permanent_image_pull_failure_causes_no_backoff() -> None:
     assert attempts(lambda: StackdError("image.registry.missing", "no such tag"), 3) == [0, 1, 2]
+
+
+def test_rejected_login_is_retried_with_a_backoff_and_a_new_login_at_once() -> None:
+    assert attempts(lambda: RejectedLoginError("docker.io", "expired"), 12, login_at=10) == [0, 1, 3, 7, 10]

@@ -34,9 +34,8 @@ from stackd.agent.executor.docker.engine.host_network import (
     start_gate_obstacle,
 )
 from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
+from stackd.agent.executor.docker.engine.pull_errors import transient_pull_error
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.images.logins import registry_of
-from stackd.images.rate_limit import RateLimitError
 
 T = TypeVar("T")
 
@@ -312,12 +311,11 @@ def pull_image(client: DockerApiClient, image: str, platform: str, given: Mappin
     try:
         call_translating_errors(client, pull)
     except DockerApiError as api_error:
-        if _RATE_LIMITED.search(api_error.message):
-            raise RateLimitError(registry_of(image), api_error.message) from api_error
+        if transient := transient_pull_error(image, api_error.message, has_login=bool(credentials)):
+            raise transient from api_error
         raise DockerApiError(api_error.status, f"{api_error.message}{error_suffix}") from api_error
 
 
-_RATE_LIMITED = re.compile(r"toomanyrequests|429 Too Many Requests")
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 
 

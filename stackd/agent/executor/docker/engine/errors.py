@@ -7,19 +7,24 @@ import re
 from collections.abc import Iterator
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
+from stackd.agent.executor.docker.engine.pull_errors import DISK_FULL
 from stackd.agent.executor.network.listeners import port_in_use_message
-from stackd.base.errors import TaskFault
+from stackd.base.errors import Retry, TaskFault
 
 
 @contextlib.contextmanager
 def translate_errors(code: str) -> Iterator[None]:
-    """Convert a Docker API error to a permanent TaskFault. Keep Docker's message, but name the owner of a conflicting port."""
+    """Convert a Docker API error to a TaskFault, which is permanent unless the image has no room. Keep Docker's message, but
+    name the owner of a conflicting port.
+    """
     try:
         yield
     except DockerApiError as error:
         if found := _HOSTS_PORT.search(error.message):
             protocol = found["listens"] or found["binds"]
             raise TaskFault("agent.docker.port_in_use", port_in_use_message(protocol, int(found["port"]))) from error
+        if code in ("agent.docker.image", "agent.docker.create") and DISK_FULL.search(error.message):
+            raise TaskFault("image.no_room", error.message, retry=Retry.LATER) from error
         taken = any(sign in error.message for sign in _PORT_TAKEN)
         raise TaskFault("agent.docker.port_in_use" if taken else code, error.message) from error
 

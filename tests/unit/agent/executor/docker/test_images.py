@@ -13,7 +13,7 @@ import pytest
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.engine.client import DockerApiError, engine_version
 from stackd.agent.executor.docker.registry_logins import DockerLogins
-from stackd.base.errors import TaskFault
+from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.logins import RegistryLogin
 from stackd.spec.stack import ContainerSpec
 from tests.support.builders.docker import a_context
@@ -186,3 +186,25 @@ def test_failed_pull_by_digest_falls_back_to_the_local_image_with_that_tag(tmp_p
         engine.images.clear()
         with pytest.raises((DockerApiError, TaskFault), match="away"):
             asyncio.run(found(engine.url))
+
+
+@pytest.mark.parametrize(
+    ("message", "code"),
+    [
+        ("received unexpected HTTP status: 503 Service Unavailable", "image.registry.unreachable"),
+        ("unexpected status from HEAD request to https://r/v2/shop/manifests/1: 502 Bad Gateway", "image.registry.unreachable"),
+        ('Get "https://r/v2/": dial tcp 192.0.2.1:443: connect: connection refused', "image.registry.unreachable"),
+        ("failed to register layer: write /big: no space left on device", "image.no_room"),
+        ("unauthorized: authentication required", "image.registry.denied"),
+        ("pull access denied for shop: denied: Your authorization token has expired.", "image.registry.denied"),
+        ("pull access denied for shpo, repository does not exist or may require 'docker login'", "agent.docker.image"),
+        ("manifest for registry.example.org:500/shop:503 not found: manifest unknown", "agent.docker.image"),
+        ("dial tcp: lookup registry.exmaple.org: no such host", "agent.docker.image"),
+    ],
+)
+def test_failed_pull_is_retried_unless_the_image_is_wrong(engine, settings, tmp_path, message, code):
+    log_in(settings, "old")
+    engine.refuses = {"error": message}
+    with pytest.raises(StackdError) as caught:
+        prepare_one_task(engine, tmp_path)
+    assert (caught.value.code, caught.value.retry) == (code, Retry.NEVER if code == "agent.docker.image" else Retry.LATER)
