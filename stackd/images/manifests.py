@@ -16,6 +16,7 @@ from stackd.images.model import (
     Platform,
     extract_settings,
     parse_json,
+    platform_mismatch,
     select_manifest,
 )
 from stackd.images.store import ImageSource
@@ -56,7 +57,7 @@ def image_from_config(name: str, config_json: bytes, platform: Platform, digest:
     """
     config = parse_json(config_json, ImageConfig, f"the config of {name}")
     if (config.os, config.architecture or platform.architecture) != (platform.os, platform.architecture):
-        raise StackdError("image.platform", f"{name} is for {config.platform}, and this node is {platform}")
+        raise platform_mismatch(name, config.platform, platform)
     if not config.rootfs.diff_ids:
         raise StackdError("image.malformed", f"{name} has no layers")
     return Image(

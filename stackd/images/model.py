@@ -207,6 +207,12 @@ def parse_platform(text: str, machine: str) -> Platform:
     )
 
 
+def platform_mismatch(name: str, image: Platform, node: Platform) -> StackdError:
+    """Return the error for an image that was built for another platform than the node's."""
+    hint = f"build the image with `docker build --platform {node}`"
+    return StackdError("image.platform", f"{name} is for {image}, and this node is {node}", hint=hint)
+
+
 def select_manifest(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Descriptor:
     """Return the manifest for the `wanted` platform from a multi-platform image index, preferring the newest compatible CPU
     variant. Raises StackdError("image.platform").

@@ -53,6 +53,7 @@ class Assignment(Record):
     - `network_task`: the task on the same node whose network namespace this one shares.
     - `has_movable_data`: another node may take over the task's storage, so it must not restart without a leader.
     - `restarts`: the attempts that its restart policy has used up.
+    - `is_untried`: its image hasn't worked for the service yet. One that has may be labeled with the wrong platform.
     """
 
     id: TaskId
@@ -76,6 +77,7 @@ class Assignment(Record):
     has_movable_data: bool = True
     restarts: tuple[Instant, ...] = ()
     early_check: EarlyCheck | None = None
+    is_untried: bool = False
 
     @property
     def name(self) -> str:

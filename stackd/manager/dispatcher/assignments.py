@@ -20,6 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.data_identity import (
     ExpectedCopy,
 )
@@ -290,7 +291,14 @@ class NodeAssignments:
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,
+            is_untried=self._is_untried(service, task),
         )
+
+    def _is_untried(self, service: Service | None, task: Task) -> bool:
+        """Decide once whether a task's image is untried, so that the end of a release sends nothing."""
+        if (sent := self._sent.get(task.id)) is not None:
+            return sent.assignment.is_untried
+        return service is not None and has_untried_image(self._view, service, task)
 
     def _runs_image(self, task: Task) -> bool:
         service, row = self._view.services.get(task.service_id), self._view.specs.get(task.spec)

@@ -59,6 +59,8 @@ class FakeEngine:
                 return 200, {"stream": "Loaded image: shop/web:1"}
             case "GET", "/images/shop/web:1/json":
                 return (200, {"Id": "sha256:another"}) if "shop/web:1" in self.images else (404, {"message": "No such image"})
+            case "GET", "/images/vax:1/json":
+                return 200, {"Id": "sha256:vax", "Config": None, "Os": "linux", "Architecture": "vax"}
             case "POST", "/containers/create":
                 return (201, {"Id": "c1"}) if self.images else (404, {"message": self.missing})
             case "GET", "/containers/c1/json":

@@ -3,6 +3,7 @@
 import pytest
 
 from stackd.base.time import SECOND
+from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import RestartPolicy, ServiceMode
 from tests.support.builders.engine import ToyCluster, a_spec, once, settings
@@ -64,3 +65,17 @@ def test_replica_keeps_waiting_for_its_image_on_the_only_node():
     task = restart_without_image(cluster)
     cluster.rounds(3, 60 * SECOND)
     assert cluster.live() == [task]
+
+
+def test_only_an_image_that_has_not_worked_yet_is_untried():
+    cluster = running()
+
+    def untried():
+        return [has_untried_image(cluster.view, cluster.service(), task) for task in cluster.live()]
+
+    assert untried() == [False]
+    cluster.run(a_spec(restart=RestartPolicy()))
+    assert untried() == [False, False]
+    cluster.settle()
+    cluster.run(a_spec("v2"))
+    assert untried() == [False, True]

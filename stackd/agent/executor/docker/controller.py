@@ -49,6 +49,7 @@ from stackd.agent.executor.docker.engine.log_frames import parse_frames, termina
 from stackd.agent.executor.docker.engine.logs import read_blocks
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.docker.image_platform import check_image_platform
 from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
@@ -513,15 +514,7 @@ class DockerController:
         """Create the container. If the image is missing, return Docker's error instead of raising it."""
         with translate_errors("agent.docker.create"):
             try:
-                if self._host.container_networks.has_start_gate(self._context.id):
-                    image = await asyncio.wrap_future(self._engine.image(spec.image))
-                    self._may_prestart = self._may_prestart and (
-                        spec.healthcheck is not None or not image_has_health_check(image)
-                    )
-                    body = start_gate.with_start_gate(body, image)
-                if self._context.spec.lifecycle:
-                    image = await asyncio.wrap_future(self._engine.image(spec.image))
-                    body = with_kept_mounts(body, self._context, image)
+                body = await self._fit_to_image(spec, body)
                 body = with_log_limits(body, await self._host.log_defaults.get(spec.image, spec.platform))
                 await self._create(body, spec.platform)
             except DockerApiError as error:
@@ -529,6 +522,20 @@ class DockerController:
                     raise
                 return error
         return None
+
+    async def _fit_to_image(self, spec: ContainerSpec, body: Body) -> Body:
+        """Check that an untried image can run here, and return `body` with the settings that depend on the image."""
+        context, is_gated = self._context, self._host.container_networks.has_start_gate(self._context.id)
+        checks_platform = context.assignment.is_untried and not spec.platform  # Docker enforces an explicit one
+        if not (checks_platform or is_gated or context.spec.lifecycle):
+            return body
+        image, platform = await asyncio.wrap_future(self._engine.image(spec.image))
+        if checks_platform:
+            check_image_platform(spec.image.partition("@")[0], platform, self._host.describe().arch)
+        if is_gated:
+            self._may_prestart = self._may_prestart and (spec.healthcheck is not None or not image_has_health_check(image))
+            body = start_gate.with_start_gate(body, image)
+        return with_kept_mounts(body, context, image) if context.spec.lifecycle else body
 
     async def _connect(self, network: NetworkEndpoint) -> None:
         """Connect the container to an additional network, unless an earlier attempt already did."""

@@ -45,6 +45,7 @@ from stackd.agent.executor.docker.engine.records import (
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
+from stackd.images.model import Platform
 from stackd.util.retry import Backoff
 from stackd.util.timestamps import parse_timestamp
 
@@ -223,9 +224,14 @@ class DockerEngine:
         """Return the inspect data of all volumes of the local driver."""
         return self.submit(Lane.CONTROL, lambda client: client.volumes({"driver": "local"})["Volumes"] or [])
 
-    def image(self, name: str) -> Future[Body]:
-        """Return the `Config` section of a local image."""
-        return self.submit(Lane.CREATE, lambda client: client.inspect_image(name)["Config"] or {})
+    def image(self, name: str) -> Future[tuple[Body, Platform]]:
+        """Return the `Config` section and the platform of a local image."""
+
+        def read(client: DockerApiClient) -> tuple[Body, Platform]:
+            found = client.inspect_image(name)
+            return found["Config"] or {}, Platform(found.get("Os") or "linux", found.get("Architecture", ""))
+
+        return self.submit(Lane.CREATE, read)
 
     def inspect(self, container_id: str) -> Future[ContainerInfo]:
         return self.submit(Lane.CONTROL, lambda client: parse_container(client.inspect_container(container_id)))

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import dataclasses
 import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.engine.client import DockerApiError, engine_version
+from stackd.agent.executor.docker.image_platform import check_image_platform
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.logins import RegistryLogin
+from stackd.images.model import Platform
 from stackd.spec.stack import ContainerSpec
 from tests.support.builders.docker import a_context
 from tests.support.fakes.docker_engine import FakeEngine, fake_engine
@@ -208,3 +212,29 @@ def test_failed_pull_is_retried_unless_the_image_is_wrong(engine, settings, tmp_
     with pytest.raises(StackdError) as caught:
         prepare_one_task(engine, tmp_path)
     assert (caught.value.code, caught.value.retry) == (code, Retry.NEVER if code == "agent.docker.image" else Retry.LATER)
+
+
+def test_image_for_another_cpu_is_rejected_unless_it_has_worked(engine, tmp_path):
+    tried = a_context(image="vax:1")
+    untried = dataclasses.replace(tried, assignment=replace(tried.assignment, is_untried=True))
+
+    async def main():
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            with pytest.raises(StackdError, match="vax:1 is for linux/vax, and this node is linux/amd64"):
+                await executor.controller(untried).prepare()
+            assert (await executor.controller(tried).prepare()).container_id
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+
+
+def test_image_runs_natively_or_with_an_emulator(tmp_path):
+    for architecture in ("", "amd64", "x86_64", "386"):
+        check_image_platform("shop", Platform("linux", architecture), "x86_64", tmp_path)
+    with pytest.raises(StackdError, match="linux/arm64"):
+        check_image_platform("shop", Platform("linux", "arm64"), "x86_64", tmp_path)
+    (tmp_path / "qemu-aarch64").touch()
+    check_image_platform("shop", Platform("linux", "arm64"), "x86_64", tmp_path)
