@@ -5,6 +5,7 @@ rules run in order, and each sees the results of the earlier ones:
 
   - A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
   - When the new task of a move has stayed up or times out, the old task is stopped.
+  - A replacement that a silent daemon would cut off is removed.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
   - A task whose node keeps failing to pull its image is scheduled again.
   - A task that has ended is replaced if its restart policy allows.
@@ -25,6 +26,7 @@ from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
+from stackd.engine.slots.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import (
     Slot,
@@ -52,6 +54,7 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
     if slots.service.settings.mode is ServiceMode.REPLICATED:
         _drop_prepared(slots, slot)
         _finish_moves(slots, slot)
+    _withdraw_cut_off(slots, slot)
     _evict(slots, slot)
     _leave_failed_pulls(slots, slot)
     _restart_ended(slots, slot)
@@ -72,6 +75,15 @@ def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
         if is_terminal(slots.draft.status_of(task.id).state):
             continue
         if task.replaces and slot.is_held(task) and (reason := task_eviction_reason(slots.draft, task)):
+            slots.remove(task, reason)
+
+
+def _withdraw_cut_off(slots: SlotSet, slot: Slot) -> None:
+    """Remove the replacements that got a node before a daemon which they need fell silent. The next ones wait for it."""
+    draft = slots.draft
+    for task in slot.live:
+        is_early = task.replaces and TaskState.ASSIGNED <= draft.status_of(task.id).state < TaskState.RUNNING
+        if is_early and replaces_working_task(draft, task) and (reason := release_wait(draft, slots.service, task)):
             slots.remove(task, reason)
 
 

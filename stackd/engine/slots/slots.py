@@ -171,6 +171,12 @@ def is_lost(view: View, task: Task) -> bool:
     return status.state is NodeState.DOWN and not is_shutting_down(status) and not _may_still_run(view, status, task)
 
 
+def is_only_silent(view: View, node_id: NodeId) -> bool:
+    """Return True if a node is down, but may still serve: its host answers, and no user has given it up by draining it."""
+    node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
+    return status is not None and status.host_answers and node is not None and node.availability is not Availability.DRAIN
+
+
 def is_shutting_down(status: NodeStatus) -> bool:
     """Return True if a node is stopping its tasks for a shutdown of its host. It confirms each stop, as a drained node does."""
     return status.trouble == HOST_SHUTDOWN.reason

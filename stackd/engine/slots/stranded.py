@@ -58,8 +58,8 @@ def review_stranded(draft: Draft, dirty: Dirty) -> None:
             node = draft.node_statuses.get(task.node_id)
             if node is not None and orphaned_at(node) <= draft.now:
                 draft.more[service_id] = None  # it was spared only while it served
-            if node is not None and node.host_answers and stranded is None:  # see `schedule.silent_hosts`
-                draft.more |= dict.fromkeys(other.service_id for other in draft.tasks_of_node(node.id))
+            if node is not None and node.host_answers:  # see `silent_peers`
+                draft.more |= dict.fromkeys(one.service_id for one in (*draft.waiting_tasks(), *draft.replacement_tasks()))
 
 
 def adopt_stranded(draft: Draft, node_id: NodeId, running: Iterable[TaskId]) -> None:

@@ -16,7 +16,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.slots import is_live, is_only_silent, spec_of
 from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.data_history import (
     record_decision,
@@ -120,6 +120,8 @@ def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
         return ""
     if status.trouble:
         return f"is unhealthy: {status.trouble}"
+    if status.host_answers:
+        return "is down, although its host answers"
     return "is down" if status.state is NodeState.DOWN else "is unreachable"
 
 
@@ -281,7 +283,7 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
         is_missing = is_gone(copy) and task.node_id in ("", copy.node_id)
-        if is_missing or (task.slot and _is_node_lost(draft, copy.node_id)):
+        if is_missing or (task.slot and _is_node_lost(draft, copy.node_id) and not is_only_silent(draft, copy.node_id)):
             record_decision(draft, copy.name)
             pause_after_release(draft, copy)
             release_copy(draft, copy, holder)

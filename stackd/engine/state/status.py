@@ -48,7 +48,8 @@ class NodeStatus(Record, tag="node-status"):
     - `next_key`: an announced WireGuard key that is already active (`network_keys`).
     - `is_unhealthy`: the agent is connected, but reports that the node can't run tasks.
     - `duplicates`: the other live hosts that have this node's identity, and are refused.
-    - `host_answers`: the node is down, but only its daemon is silent. This is probed only if tasks have data there.
+    - `host_answers`: the node is down, but only its daemon is silent. Only nodes with data or a proxy are probed.
+    - `host_lost_at`: the time at which such a host ceased to answer, or 0.
     """
 
     id: NodeId
@@ -65,6 +66,7 @@ class NodeStatus(Record, tag="node-status"):
     is_unhealthy: Annotated[bool, since(6)] = False
     duplicates: Annotated[tuple[AgentHost, ...], since(DATA_IDENTITY_LEVEL)] = ()
     host_answers: Annotated[bool, since(7)] = False
+    host_lost_at: Annotated[Instant, since(8)] = Instant(0)
 
     @property
     def key(self) -> str:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from stackd.base.ids import TaskId
+from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 
@@ -15,9 +18,14 @@ VOLUME_UNCHECKED = "schedule.volume_unchecked"
 NODE_AWAITED = "schedule.node_awaited"
 """Reason code of a task that may fit on a declared node which hasn't joined yet."""
 
-EXCUSED = (VOLUME_UNDECIDED, VOLUME_UNCHECKED, NODE_AWAITED)
+DAEMON_SILENT = "schedule.daemon_silent"
+"""Reason code of a task that would be cut off from a live host whose daemon is stopped or hangs."""
+
+EXCUSED = (DAEMON_SILENT, VOLUME_UNDECIDED, VOLUME_UNCHECKED, NODE_AWAITED)
 
 
 def has_excused_wait(view: View, service: Service) -> bool:
-    """Return True if a task of the service waits for its data or a declared node, which says nothing about the release."""
-    return any(view.status_of(TaskId(key)).reason in EXCUSED for key in view.keys(Task, f"unplaced:{service.id}"))
+    """Return True if a task of the service waits for its data or for a node, which says nothing about the release."""
+    replacing = (task.id for task in view.transitioning_tasks(service.id))  # a global task has its node from the start
+    keys = chain(view.keys(Task, f"unplaced:{service.id}"), replacing if service.settings.mode in GLOBAL_MODES else ())
+    return any(view.status_of(TaskId(key)).reason in EXCUSED for key in keys)

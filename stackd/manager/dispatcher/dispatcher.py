@@ -31,6 +31,7 @@ from stackd.engine.state.data_history import (
 )
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
@@ -151,12 +152,16 @@ class Dispatcher:
             return await self._submit_to_writer(command)
 
     async def _host_answers(self, node_id: NodeId) -> bool:
-        """Probe a silent node's host if the result matters to the scheduler. Probing a dead host delays its replacements."""
+        """Probe a silent node's host if the result matters to the scheduler.
+
+        Probing a dead host delays its replacements, so an entry node without data is probed only once it is down.
+        """
         view, status = self._view, self._view.node_statuses.get(node_id)
         if self._probe is None or status is None or not (address := address_of(status)):
             return False
         has_data = any(is_running(view, task.id) and is_tied_to_node(view, task) for task in view.tasks_of_node(node_id))
-        return has_data and await self._probe(address)
+        has_proxy = status.state is NodeState.DOWN and ingress_ports(view.nodes.get(node_id)) is not None
+        return (has_data or has_proxy) and await self._probe(address)
 
     async def serve(
         self,

@@ -33,12 +33,14 @@ class _Absence:
     """A node whose agent is not connected. `since` and `deadline` are event loop times; after the deadline the node is marked
     down.
 
-    `reason` is the disconnect message that has not been stored yet.
+    `reason` is the disconnect message that has not been stored yet. With `is_written_off`, the node is already stored as down
+    without an answer, and gets one last probe.
     """
 
     since: float
     reason: str
     deadline: float
+    is_written_off: bool = False
 
 
 class Liveness:
@@ -109,7 +111,7 @@ class Liveness:
 
     async def _report_down(self, node_id: NodeId, absence: _Absence, *, host_answers: bool) -> None:
         """Store that a node is down. If it reconnects meanwhile, its registration is applied afterwards and wins."""
-        if self._absent.get(node_id) is absence:
+        if self._absent.get(node_id) is absence and (host_answers or not absence.is_written_off):
             await self._submit(
                 ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE, host_answers=host_answers)
             )
@@ -117,6 +119,9 @@ class Liveness:
             del self._absent[node_id]
             if host_answers:
                 self._mark_absent(node_id, "", self._grace_seconds)
+            elif not absence.is_written_off:
+                self._mark_absent(node_id, "", 0)
+                self._absent[node_id].is_written_off = True
 
     async def _wait_for_next(self) -> None:
         next_at = min(map(self._due_at, self._absent.values()), default=None)

@@ -15,7 +15,7 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Instant, after
-from stackd.engine.slots.slots import node_matches
+from stackd.engine.slots.slots import is_only_silent, node_matches
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
@@ -69,7 +69,10 @@ def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
     if is_gone(copy) and after(copy.found_at, LOST_AFTER) <= now:  # a disk may only be mounted late
         return True
     status = view.node_statuses.get(copy.node_id)
-    return status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
+    if status is None:
+        return True
+    is_down = status.state is NodeState.DOWN and not is_only_silent(view, status.id)
+    return is_down and after(max(status.at, status.host_lost_at), LOST_AFTER) <= now
 
 
 def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:

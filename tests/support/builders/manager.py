@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
+import msgspec
+
 from stackd.api.agent.messages import Hello
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied, Input, RegisterNode, Reply, ReportTasks
+from stackd.engine.admit.inputs import Applied, Input, RegisterNode, Reply, ReportNode, ReportTasks
 from stackd.engine.state.model import Blob, Node, Row, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
@@ -108,6 +110,8 @@ class DispatcherHarness:
         self.inputs.append(command)
         if isinstance(command, ReportTasks):
             self.write(*command.statuses)
+        elif isinstance(command, ReportNode) and (status := self.store.view.node_statuses.get(command.id)):
+            self.write(msgspec.structs.replace(status, state=command.state))
         elif isinstance(command, RegisterNode) and isinstance(self.reply, Applied) and not self.removes_at_once:
             self.write(Node(id=command.id, created_at=NOW))
         return self.reply

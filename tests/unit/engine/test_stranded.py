@@ -12,8 +12,8 @@ from stackd.engine.state.values import HOST_SHUTDOWN, NodeState
 from stackd.manager.networks.endpoints import takes_traffic
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.tasks import task_view
-from stackd.spec.stack import Mount, MountType, NetworkAttachment, NetworkSpec, ServiceMode, WhenLost
-from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
+from stackd.spec.stack import Mount, MountType, NetworkAttachment, NetworkSpec, Route, ServiceMode, UpdateOrder, WhenLost
+from tests.support.builders.engine import QUICK, TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
 
 
 def mounting(kind, source, image="v1"):
@@ -178,3 +178,76 @@ def test_client_beside_a_database_is_not_replaced_while_only_their_daemon_is_sil
     end(cluster)
 
     cluster.until(lambda: cluster.health().converged)
+
+
+def hang(cluster):
+    cluster.alive.discard("node1")
+    cluster.submit(ReportNode(id="node1", state=NodeState.DOWN, host_answers=True))
+
+
+ENDS_OF_A_HANG = [
+    lambda cluster: come_back(cluster, *cluster.view.tasks_of_node("node1")),
+    lambda cluster: cluster.crash(1),
+    lambda cluster: cluster.drain(1),
+]
+
+
+@pytest.mark.parametrize("end", ENDS_OF_A_HANG)
+@pytest.mark.parametrize("is_prepared", [False, True])
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_release_waits_for_the_daemon_of_its_database(order, mode, is_prepared, end):
+    cluster, networks = ToyCluster(2), (NetworkAttachment(network="shop_back"),)
+
+    def release(image):
+        there, wanted = on("node.hostname==host2"), settings(mode=mode, update=replace(QUICK, order=order))
+        cluster.deploy(
+            ("web", a_spec(image, networks=networks, placement=there), wanted),
+            ("db", replace(DATABASE, networks=networks, placement=on("node.hostname==host1")), settings()),
+            ("unrelated", a_spec(image, placement=there), settings()),
+            objects={"networks": (NetworkSpec(name="shop_back"),)},
+        )
+
+    release("v1")
+    cluster.settle()
+    if is_prepared:
+        release("v2")
+    hang(cluster)
+    release("v2")
+    cluster.rounds(10)
+    cluster.rounds(2, DAY)
+    assert (cluster.images(), cluster.images("shop_unrelated")) == (["v1"], ["v2"])
+    assert "couldn't reach shop_db" in cluster.health().message
+
+    end(cluster)
+
+    cluster.until(lambda: cluster.images() == ["v2"])
+
+
+@pytest.mark.parametrize("end", ENDS_OF_A_HANG)
+def test_release_of_a_routed_service_waits_for_the_daemon_of_an_entry_node(end):
+    cluster = ToyCluster(0)
+    cluster.join(1, labels={"stackd.entry": "on"})
+    cluster.join(2)
+    wanted, there = settings(routes=(Route(host="shop.example.org", port=80),)), on("node.hostname==host2")
+    cluster.run(a_spec(placement=there), wanted)
+    cluster.settle()
+    hang(cluster)
+    cluster.run(a_spec("v2", placement=there), wanted)
+    cluster.rounds(10)
+    assert cluster.images() == ["v1"]
+    end(cluster)
+    cluster.until(lambda: cluster.images() == ["v2"])
+
+
+@pytest.mark.parametrize("end", ENDS_OF_A_HANG[1:])
+def test_volume_is_not_given_up_while_its_host_answers(end):
+    cluster = ToyCluster()
+    cluster.run(DATABASE, settings(when_lost=WhenLost.EMPTY))
+    cluster.settle()
+    cluster.join(2)
+    hang(cluster)
+    cluster.rounds(10)
+    assert "volume.given_up" not in cluster.event_kinds()
+    end(cluster)
+    assert "volume.given_up" in cluster.event_kinds()

@@ -95,7 +95,10 @@ def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
         trouble=trouble,
         is_unhealthy=False,
         host_answers=given.host_answers,
+        host_lost_at=draft.now if before.host_answers and not given.host_answers else before.host_lost_at,
     )
+    if given.host_answers and not before.host_answers:
+        dirty.mark_waiting(task.service_id for task in draft.replacement_tasks())  # see `slots.silent_peers`
     return _put_status(draft, dirty, before, status)
 
 

@@ -545,3 +545,13 @@ def test_node_removed_during_its_registration_gets_no_session() -> None:
         assert await agent.next() == Goodbye(reason="the node was removed from the cluster")
 
     scenario(main)
+
+
+def test_entry_node_is_probed_after_it_has_been_marked_down():
+    async def main(harness, connect):
+        harness.live_hosts.add("192.0.2.1")
+        await asyncio.sleep(35)
+        assert [one.host_answers for one in harness.inputs] == [False, True]
+
+    node = Node(id=a_node_status().id, created_at=0, labels=(("stackd.entry", "on"),))
+    scenario(main, *ROWS, node, replace(a_node_status(), address="192.0.2.1"))

@@ -13,8 +13,9 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume
+from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, ReportNode
 from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import NodeState
 from stackd.manager.volumes.auto_restore import AutoRestorer, choose_restore_node, find_lost_volumes
 from stackd.simulation.loop import run
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
@@ -105,3 +106,14 @@ def test_interrupted_automatic_restore_continues_only_on_the_node_that_has_the_r
     assert backups.restored == ({"data": node, "wal": node} if is_available else {"data": node})
     if is_available:
         cluster.until(lambda: node in [task.node_id for task in cluster.running()])
+
+
+def test_volume_is_lost_only_ten_minutes_after_its_host_has_ceased_to_answer() -> None:
+    cluster = a_cluster()
+    (down,) = cluster.view.nodes_in(NodeState.DOWN)
+    cluster.submit(ReportNode(id=down.id, state=NodeState.DOWN, host_answers=True))
+    cluster.round(60 * MINUTE)
+    assert not any(find_lost_volumes(cluster.view, cluster.now))
+    cluster.submit(ReportNode(id=down.id, state=NodeState.DOWN))
+    assert not any(find_lost_volumes(cluster.view, cluster.now + 9 * MINUTE))
+    assert any(find_lost_volumes(cluster.view, cluster.now + 10 * MINUTE))
