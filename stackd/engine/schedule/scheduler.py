@@ -15,6 +15,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.orchestrate.fill import UNPLACED_MAX
 from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
+from stackd.engine.schedule.group_order import TaskGroups, most_constrained_first
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
@@ -89,18 +90,18 @@ def _retry_volume_users(draft: Draft, volumes: set[str]) -> None:
             draft.unfilled[service_id] = None
 
 
-def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], list[Task]]:
-    """Group the pending tasks by service and spec, starting with the service that has the oldest task."""
+def _groups(draft: Draft, dirty: Dirty) -> TaskGroups:
+    """Group the pending tasks by service and spec, in the order in which they are placed."""
     waiting = [
         task
         for task in draft.waiting_tasks()
         if is_live(task) and task.service_id in dirty.services and task.id not in dirty.unaddressed
     ]
     waiting.sort(key=lambda task: (task.created_at, task.service_id, task.slot, task.id))
-    groups: dict[tuple[ServiceId, SpecDigest], list[Task]] = {}
+    groups: TaskGroups = {}
     for task in waiting:
         groups.setdefault((task.service_id, task.spec), []).append(task)
-    return groups
+    return most_constrained_first(draft, groups)
 
 
 def _assign_group(
