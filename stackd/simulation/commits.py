@@ -329,7 +329,7 @@ class CommitSimulation:
         """
         images = self._commit_by_label(revision.label).images
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
-        own = [row for row in services if row.revision == revision.id]
+        own = [row for row in services if row.revision == revision.id and row.stack in (revision.changed or revision.stacks)]
         match revision.state:
             case RevisionState.CONVERGED:
                 for service in own:

@@ -176,7 +176,7 @@ def _revision_violations(before: Revision | None, view: View, after: Revision) -
         service = view.services.get(service_id)
         if service is None or service.removing or service.revision != after.id:
             continue
-        if service.settings.mode is ServiceMode.REPLICATED:
+        if service.settings.mode is ServiceMode.REPLICATED and service.stack in (after.changed or after.stacks):
             running = sum(_is_stably_running(view, service, task) for task in view.tasks_of_service(service_id))
             if running < service.settings.replicas and not _may_be_finished(view, service):
                 yield f"revision {after.label} has converged with {running} of {service.settings.replicas} of {service.name}"

@@ -41,9 +41,9 @@ class RollbackTargets:
 
 
 def _missing_replicas(view: View, revision: Revision) -> Iterator[str]:
-    """Yield a finding for each service of a revision that lacks replicas with the revision's image, command and environment."""
+    """Yield a finding for each service of a changed stack that lacks replicas with its image, command and environment."""
     for row in filter(None, map(view.manifests.get, revision.manifests)):
-        for wanted in row.stack.services:
+        for wanted in row.stack.services if row.stack.name in (revision.changed or revision.stacks) else ():
             name = f"{row.stack.name}_{wanted.name}"
             service = view.service_named(name)
             if service is None:

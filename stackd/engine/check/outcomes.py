@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.engine.outcome.revision_results import open_revisions, replaces_state, scan_revision
+from stackd.engine.outcome.members import judged_stacks
+from stackd.engine.outcome.revision_results import open_releases, open_revisions, release_result, replaces_state, scan_revision
 from stackd.engine.outcome.service_outcomes import judge_service
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL
 from stackd.engine.state.view import View
@@ -25,5 +26,8 @@ def check_outcomes(view: View) -> Iterator[str]:
     for revision in open_revisions(
         view, {row.name for row in view.stacks.values()}, {row.id for row in view.revisions.values()}
     ):
-        if replaces_state(revision.state, state := scan_revision(view, revision).state):
+        if replaces_state(revision.state, state := scan_revision(view, revision, judged_stacks(view, revision)).state):
             yield f"revision {revision.label} is stored as {revision.state}, but all its services show {state}"
+    for release in open_releases(view, (row.name for row in view.stacks.values())):
+        if replaces_state(release.state, state := release_result(view, release).state):
+            yield f"release {release.key} is stored as {release.state}, but its services show {state}"

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import ManifestDigest
 from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision, Service
@@ -31,8 +32,27 @@ class Member(NamedTuple):
     membership: Membership
 
 
+def judged_stacks(view: View, revision: Revision) -> set[str] | None:
+    """Return the stacks that decide a revision's result: those that it changed, and those that it has updated because they use
+    a config or secret of these. None means all, for an `apply`, which names its stacks, and for a commit that changed none.
+    """
+    if not (revision.source and revision.changed):
+        return None
+    changed = set(revision.changed)
+    if changed.issuperset(revision.stacks):
+        return changed
+    others = (row for row in map(view.services.get, revision.services) if row is not None and row.stack not in changed)
+    return changed | {row.stack for row in others if not changed.isdisjoint(_file_owners(view, row))}
+
+
+def _file_owners(view: View, service: Service) -> set[str]:
+    container = spec_of(view, service.submitted.spec).container
+    configs = {row.stack for one in container.configs if (row := view.configs.get(one.source))}
+    return configs | {secret.stack for one in container.secrets if (secret := view.secrets.get(one.source))}
+
+
 def members_of(view: View, revision: Revision, stacks: Set[str] | None = None) -> Iterator[Member]:
-    """Yield the services that a revision defines, at least those of `stacks` if given. A rollback does not cover the existing
+    """Yield the services that a revision defines, or only those of `stacks` if given. A rollback does not cover the existing
     jobs, which it leaves unchanged.
     """
     for service, wanted in _definitions(view, revision, stacks):
@@ -61,8 +81,10 @@ def _definitions(
         digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
     yield from _services_in(view, digests)
     if not revision.manifests:
-        present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
-        yield from ((view.services.get(key), None) for key in dict.fromkeys((*revision.services, *present)))
+        names = (name for name in revision.stacks if stacks is None or name in stacks)
+        present = [row.id for stack in names for row in view.services_of_stack(stack) if not row.removing]
+        rows = map(view.services.get, dict.fromkeys((*revision.services, *present)))
+        yield from ((row, None) for row in rows if row is None or stacks is None or row.stack in stacks)
 
 
 def _services_in(view: View, digests: Iterable[ManifestDigest]) -> Iterator[tuple[Service | None, ServiceManifest]]:

@@ -1,8 +1,7 @@
 """The result of each deployment (a revision), combined from the outcomes of its services (design/039).
 
-A revision has converged once all services of all its stacks run as it defines them at the same time, including those that it
-did not change. Only such a revision is a default target for a rollback. The result of the latest revision is corrected if its
-services recover.
+A revision has converged once all services of the stacks that it changed run as it defines them at the same time. A stack
+counts as a whole, including its unchanged services. The result is corrected if these stacks recover before they change again.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.outcome.failure_evidence import evidence_of
-from stackd.engine.outcome.members import Member, Membership, later_revision, members_of, redefined_stacks
+from stackd.engine.outcome.members import Member, Membership, judged_stacks, later_revision, members_of, redefined_stacks
 from stackd.engine.outcome.phases import phases_of
 from stackd.engine.outcome.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
@@ -23,6 +22,7 @@ from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
+from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -88,31 +88,34 @@ def contribution(view: View, revision: Revision, member: Member) -> Result:
         return Result(Precedence.OWN_ROLLED_BACK if is_own else Precedence.OTHER_ROLLED_BACK, outcome.rollback)
     if outcome.state is OutcomeState.CONVERGED:
         return _CONVERGED
-    if member.service.stop is not None and outcome.has_converged and not is_own:
-        return _CONVERGED  # a stopped stack doesn't hold up the commits for other stacks
+    if member.service.stop is not None and not is_own:
+        is_neighbour = revision.source and revision.changed is not None and member.service.stack not in revision.changed
+        if outcome.has_converged or is_neighbour:
+            return _CONVERGED  # a stopped service doesn't hold up the commits for others
     if outcome.state is OutcomeState.FAILED:
         return Result(Precedence.OWN_FAILED if is_own else Precedence.OTHER_FAILED, outcome.cause)
     return Result(Precedence.OWN_UNFINISHED if is_own else Precedence.OTHER_UNFINISHED)
 
 
 def scan_revision(view: View, revision: Revision, stacks: Set[str] | None = None) -> Result:
-    """Combine the outcomes of all services of a revision, or at least of those in `stacks`."""
+    """Combine the outcomes of all services of a revision, or of those in `stacks`."""
     return combine(contribution(view, revision, one) for one in members_of(view, revision, stacks))
 
 
-def revision_result(view: View, revision: Revision) -> Result:
+def revision_result(view: View, revision: Revision, stacks: Set[str] | None) -> Result:
     """Return what `scan_revision` would, but read only the stacks that can decide it, which the index of outcomes shows."""
-    result = scan_revision(view, revision, _own_deciding_stacks(view, revision))
+    result = scan_revision(view, revision, _own_deciding_stacks(view, revision, stacks))
     if result.precedence <= Precedence.OWN_UNFINISHED:
         return result
-    return scan_revision(view, revision, _other_deciding_stacks(view, revision))
+    return scan_revision(view, revision, _other_deciding_stacks(view, revision) if stacks is None else stacks)
 
 
-def _own_deciding_stacks(view: View, revision: Revision) -> set[str]:
+def _own_deciding_stacks(view: View, revision: Revision, stacks: Set[str] | None) -> set[str]:
     """Return the stacks in which a revision's own services have failed or were rolled back, and one with an unfinished one."""
 
     def own(keys: Iterable[str]) -> Iterator[str]:
-        return (row.stack for row in map(view.services.get, keys) if row is not None and row.revision == revision.id)
+        names = (row.stack for row in map(view.services.get, keys) if row is not None and row.revision == revision.id)
+        return (name for name in names if stacks is None or name in stacks)
 
     if not _has_all_outcomes(view):
         return set(own(revision.services))
@@ -133,9 +136,31 @@ def _has_all_outcomes(view: View) -> bool:
     return len(view.outcomes) == len(view.services) - len(view.removed_services())
 
 
+def release_result(view: View, release: Release) -> Result:
+    """Judge a stack alone, as if its release had been a revision of its own."""
+    revision = view.revisions.get(release.revision)
+    alone = Revision(
+        id=release.revision,
+        source=release.source,
+        label=release.label,
+        state=release.state,
+        created_at=release.created_at,
+        stacks=(release.stack,),
+        manifests=(release.manifest,) if release.manifest in view.manifests else (),
+        back_from=revision.back_from if revision is not None else release.label if release.restores else "",
+    )
+    return scan_revision(view, alone)
+
+
+def open_releases(view: View, stacks: Iterable[str]) -> list[Release]:
+    """Return the current releases of `stacks` whose result may still change."""
+    return [one for name in stacks for one in view.stored_releases(name)[-1:] if not (one.has_worked or one.replaced_at)]
+
+
 def failures_of(view: View, revision: Revision) -> list[tuple[Service, Cause]]:
     """Return the services that have failed with the version that a revision defines, or were rolled back from it."""
-    pairs = ((one.service, contribution(view, revision, one).cause) for one in members_of(view, revision))
+    members = members_of(view, revision, judged_stacks(view, revision))
+    pairs = ((one.service, contribution(view, revision, one).cause) for one in members)
     return [(service, cause) for service, cause in pairs if service is not None and cause is not None]
 
 
@@ -147,8 +172,8 @@ def has_rolled_back_service(view: View, revision: Revision) -> bool:
 
 
 def has_converged_now(view: View, revision: Revision) -> bool:
-    """Return True if all services of a revision run as it defines them."""
-    return revision_result(view, revision) == _CONVERGED
+    """Return True if all services of a revision run as it defines them, also in the stacks that it didn't change."""
+    return revision_result(view, revision, None) == _CONVERGED
 
 
 def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None) -> bool:
@@ -159,23 +184,34 @@ def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None)
 
 
 def finish_revisions(draft: Draft, dirty: Dirty) -> None:
-    """Record the results of the revisions that are new, or in which a service or its outcome may have changed."""
+    """Record the results of the revisions and releases that are new, or in which a service or its outcome may have changed."""
     marked = (
         key for key, scope in dirty.services.items() if scope is None or UNFILLED in scope or draft.level < OUTCOMES_LEVEL
     )
     stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
     deferred = _stacks_of(draft, draft.more if draft.full else ())  # their outcomes may be outdated
+    _finish_releases(draft, stacks, deferred)
     for revision in open_revisions(draft, stacks, draft.changed(Revision)):
         if draft.former(Revision, revision.id) is None:
             draft.put(revision := replace(revision, has_outcomes=True))
         if deferred and not deferred.isdisjoint(revision.stacks):
             continue
-        result = revision_result(draft, revision)
+        result = revision_result(draft, revision, judged_stacks(draft, revision))
         if replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
         elif _is_better_explained(draft, revision, result):
             _put_result(draft, revision, result)
+
+
+def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None:
+    new = {row.stack for row in map(draft.releases.get, draft.changed(Release)) if row is not None}
+    for release in open_releases(draft, sorted((stacks | new) - deferred)):
+        result = release_result(draft, release)
+        if replaces_state(release.state, result.state):
+            draft.put(replace(release, state=result.state, finished_at=draft.now, cause=result.cause))
+        elif release.state is result.state and release.cause and result.cause and release.cause.kind is not result.cause.kind:
+            draft.put(replace(release, cause=result.cause))
 
 
 def _stacks_of(draft: Draft, services: Iterable[str]) -> set[str]:
@@ -185,13 +221,15 @@ def _stacks_of(draft: Draft, services: Iterable[str]) -> set[str]:
 
 def open_revisions(view: View, stacks: Set[str], new: Set[str] = frozenset()) -> list[Revision]:
     """Return the revisions of `stacks` whose result may still change, and the `new` ones, oldest first: those in progress, and
-    the latest one of each stack unless it has converged.
+    the latest of each stack and of its source unless they have converged.
     """
     rolling = view.revisions_in(RevisionState.ROLLING) if stacks or new else []
     found = {row.id: row for row in rolling if row.id in new or not stacks.isdisjoint(row.stacks)}
     rows = [row for name in stacks if (row := view.stacks.get(name)) is not None]
     latest = [latest_revision(view, source) for source in {row.owner.source for row in rows} if source]
     latest += [view.revisions.get(row.revision) for row in rows if not row.owner.source]
+    released = {one.revision for row in rows for one in view.stored_releases(row.name)[-1:]}
+    latest += [row for row in map(view.revisions.get, released) if row is not None and row.changed]
     found |= {row.id: row for row in latest if row is not None and row.finished_at and not _is_final(view, row)}
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
 
@@ -258,7 +296,8 @@ def _describe(view: View, revision: Revision, result: Result) -> str:
         return result.cause.message
     if result.state is RevisionState.CONVERGED:
         return "all services have converged"
-    rows = [one.service for one in members_of(view, revision) if one.service and one.membership is Membership.REPLACED]
+    members = members_of(view, revision, judged_stacks(view, revision))
+    rows = [one.service for one in members if one.service and one.membership is Membership.REPLACED]
     if later := [found for row in rows if (found := later_revision(view, row, revision)) is not None]:
         return f"superseded by {max(later, key=lambda one: one.created_at).label}"
     return "services of the revision were changed manually" if rows else "services of the revision were removed"

@@ -5,8 +5,10 @@ from __future__ import annotations
 from stackd.api.environments import PromotionView
 from stackd.api.views import rfc3339
 from stackd.base.time import MINUTE, SECOND, Instant, after
+from stackd.engine.outcome.revision_results import revision_result
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.outcomes import UNFINISHED
 from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
@@ -23,7 +25,7 @@ def promotion_view(view: View, source: Source, now: Instant) -> PromotionView | 
         message = f"waits for {source.after} (nothing is deployed there yet)"
         return None if commit else PromotionView(after=source.after, commit="", state="none", message=message)
     until = after(pending.healthy_since, source.after_time_ns)
-    state, why = _state_of(pending, until - now)
+    state, why = _state_of(view, pending, until - now)
     return PromotionView(
         after=source.after,
         commit=pending.label,
@@ -33,11 +35,13 @@ def promotion_view(view: View, source: Source, now: Instant) -> PromotionView | 
     )
 
 
-def _state_of(revision: Revision, left_ns: int) -> tuple[str, str]:
+def _state_of(view: View, revision: Revision, left_ns: int) -> tuple[str, str]:
     if revision.state is RevisionState.ROLLING:
         return "rolling", "still rolling out"
     if revision.state in FAILURES:
         return "failed", f"failed there: {revision.message}"
+    if not revision.healthy_since and (cause := revision_result(view, revision, None).cause):  # in an unchanged stack
+        return "failed", f"failed there: {cause.message}"
     if revision.left:
         return "incomplete", f"not deployed there: {', '.join(revision.left)}"
     if revision.stacks and not revision.manifests:
@@ -45,7 +49,9 @@ def _state_of(revision: Revision, left_ns: int) -> tuple[str, str]:
     if revision.problem:
         return "unhealthy", revision.problem
     if not revision.healthy_since:
-        return "unhealthy", "not healthy there, or changed by hand"
+        rows = (view.services.get(one.key) for state in UNFINISHED for one in view.outcomes_in(state))
+        name = min((row.name for row in rows if row is not None and row.stack in revision.stacks), default="")
+        return "unhealthy", f"not healthy there: {name}" if name else "not healthy there, or changed by hand"
     unit, name = (MINUTE, "minute") if left_ns > MINUTE else (SECOND, "second")
     number = max(1, -(-left_ns // unit))
     return "healthy", f"{number} {name}{'s' if number > 1 else ''} left"

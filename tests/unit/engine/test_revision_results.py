@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 import pytest
 
@@ -11,8 +13,11 @@ from stackd.engine.outcome.revisions import has_converged, last_good_revision, l
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RevisionState
 from stackd.spec.stack import FailureAction, RestartPolicy, ServiceMode, UpdateConfig
+from tests.support.builders.commits import FaultyNode
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.live_manager import play
+from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revert import a_cluster_with_source, commit, results
 
@@ -273,3 +278,17 @@ def test_commit_is_a_rollback_target_if_the_failed_migration_is_known_to_have_ru
     if is_from_earlier_release:
         record_as_earlier_releases_did(cluster, "unrelated")
     assert last_good_revision(cluster.view, "infra").label == "unrelated"
+
+
+def test_commit_and_release_are_judged_without_the_stacks_of_others():
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        for shop, blog in (("app:1", "app:1"), ("app:2", "bad"), ("app:3", "bad")):
+            source.commit({"shop.yaml": app(shop), "blog.yaml": app(blog)})
+            await source.sync()
+            await asyncio.sleep(60)
+        assert states(manager) == ["converged", "failed", "converged"]
+        assert [one.state for one in manager.view.stored_releases("shop")] == ["converged"] * 3
+        assert [one.state for one in manager.view.stored_releases("blog")] == ["converged", "failed"]
+
+    play(story, FaultyNode())
