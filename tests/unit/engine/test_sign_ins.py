@@ -117,3 +117,13 @@ def test_cluster_with_an_older_manager_refuses_the_settings_and_links():
 )
 def test_invalid_name_is_refused(cluster, setting):
     assert cluster.submit(UpdateCluster(principal=TEST_USER, **setting)).code == "cluster.setting"
+
+
+@pytest.mark.parametrize("command", [REMOVE_ANN, ADD_ANN], ids=["removed", "demoted"])
+def test_sessions_that_an_admin_created_for_others_end_with_that_role(cluster, command):
+    ann = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
+    cluster.submit(replace(ADD_ANN, role=UserRole.ADMIN))
+    cluster.submit(CreateSignIn(link=replace(a_link(cluster, "invited", "ben"), created_by=ann), principal=ann))
+    assert use(cluster, "invited").changed
+    cluster.submit(command)
+    assert stored(cluster) - {"a"} == {"b"}

@@ -49,7 +49,10 @@ def add(ctx: click.Context, /, name: str, role: str | None, **_: object) -> None
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Revoke the access of users, and close their open connections."""
+    """Revoke the access of users, and close their open connections.
+
+    Their dashboard sessions end too, and so do those that they created for others with `stackd ui invite`.
+    """
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_USER, UserRequest(name=name))

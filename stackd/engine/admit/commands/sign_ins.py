@@ -12,7 +12,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.sign_ins import SignIn
-from stackd.engine.state.values import PrincipalKind, UserRole
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 
 PER_USER_MAX = 100
 """Maximum number of links and sessions of one user. A new one replaces an unused link, or else the oldest session."""
@@ -60,6 +60,13 @@ def revoke_sign_ins(draft: Draft, given: RevokeSignIns) -> Applied:
 def end_sign_ins(draft: Draft, reason: str, *, user: str = "") -> None:
     """Delete the sign-ins of one user, or of all."""
     _revoke(draft, (one for one in draft.sign_ins.values() if user in ("", one.user)), reason)
+
+
+def end_invitations(draft: Draft, inviter: str) -> None:
+    """Delete the sign-ins that a former admin has created for others, and could have opened too."""
+    creator = Principal(kind=PrincipalKind.CERTIFICATE, name=inviter)
+    found = (one for one in draft.sign_ins.values() if one.created_by == creator and one.user != inviter)
+    _revoke(draft, found, f"created by {inviter}, who is no longer an admin")
 
 
 def _revoke(draft: Draft, sign_ins: Iterable[SignIn], reason: str = "") -> bool:

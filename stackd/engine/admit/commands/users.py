@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.environment_keys import unbind_removed
-from stackd.engine.admit.commands.sign_ins import end_sign_ins
+from stackd.engine.admit.commands.sign_ins import end_invitations, end_sign_ins
 from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
@@ -54,6 +54,8 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
         end_sign_ins(draft, "the user logs in differently now", user=given.name)
     user = replace(user, role=given.role, limit=limit, oidc=oidc, version=draft.next_version)
     draft.put(user)
+    if user.role is not UserRole.ADMIN:
+        end_invitations(draft, user.name)
     draft.event("cluster.user", given.name, f"granted {_describe_rights(user)}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -67,6 +69,7 @@ def remove_user(draft: Draft, given: RemoveUser) -> Applied:
     draft.delete(User, given.name)
     unbind_removed(draft)
     end_sign_ins(draft, "the user was removed", user=given.name)
+    end_invitations(draft, given.name)
     draft.event("cluster.user", given.name, "removed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
