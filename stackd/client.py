@@ -11,8 +11,8 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Generator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 from typing import TypeVar
 
@@ -30,6 +30,12 @@ class ClientError(StackdError):
 
     exit_code: int = 1
     problems: tuple[ProblemView, ...] = ()
+
+
+class _UsageError(ClientError, ValueError):
+    """An argument that no command can take."""
+
+    exit_code = 64
 
 
 class ApplyResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,13 +56,15 @@ class Client:
     `variables` are added to the environment from which stack files take `${NAME}`.
     """
 
-    def __init__(self, host: str = "", *, context: str = "", variables: Mapping[str, str] | None = None) -> None:
+    def __init__(self, host: str = "", *, context: str | None = None, variables: Mapping[str, str] | None = None) -> None:
+        if context == "":  # usually an unset variable, which must not select another cluster
+            raise _UsageError("cli.usage", "the context is empty", hint="omit it to reach the default cluster")
         self._variables = dict(variables or {})
         if host or context:
             self._variables["STACKD_HOST"] = host
         if context:
             if host and not host.startswith("tcp://"):
-                raise ValueError(f"a context requires a manager address (tcp://HOST), not {host}")
+                raise _UsageError("cli.usage", f"a context requires a manager address (tcp://HOST), not {host}")
             self._variables["STACKD_CONTEXT"] = context  # may be a token, which other users could read in the arguments
 
     def status(self, stack: str = "") -> StatusView:
@@ -108,10 +116,11 @@ class Client:
         return self._stream(EventView, "events", *options, "--", *filter(None, [name]))
 
     def _call(self, kind: type[_T], command: str, *arguments: str) -> _T:
-        return msgspec.json.decode(b"".join(self._run(command, "--output=json", *arguments)), type=kind)
+        with _own_errors(f"run `stackd {command}`"):
+            return msgspec.json.decode(b"".join(self._run(command, "--output=json", *arguments)), type=kind)
 
     def _stream(self, kind: type[_T], *arguments: str) -> Generator[_T]:
-        with closing(self._run(*arguments)) as lines:
+        with _own_errors(f"run `stackd {arguments[0]}`"), closing(self._run(*arguments)) as lines:
             yield from map(msgspec.json.Decoder(kind).decode, lines)
 
     def _run(self, *arguments: str) -> Generator[bytes]:
@@ -132,6 +141,17 @@ class Client:
                     raise _error(arguments[0], exit_code, errors.read().decode(errors="replace").strip())
             finally:
                 child.kill()
+
+
+@contextmanager
+def _own_errors(action: str) -> Iterator[None]:
+    """Raise ClientError for an argument that can't be passed, a command that can't start, and output that can't be read."""
+    try:
+        yield
+    except (OSError, msgspec.DecodeError) as error:
+        raise ClientError("cli.error", f"cannot {action}: {error}") from error
+    except (ValueError, OverflowError) as error:
+        raise _UsageError("cli.usage", f"cannot {action}: {error}") from error
 
 
 class _ErrorDocument(msgspec.Struct):
@@ -160,10 +180,12 @@ def _files(paths: Sequence[str | os.PathLike[str]], name: str, environment: str)
     return [*(f"--file={os.fspath(path)}" for path in paths), *_options(project_name=name, environment=environment)]
 
 
+@_own_errors("use the timeout")
 def _seconds(seconds: float | None) -> timedelta | None:
     return None if seconds is None else timedelta(seconds=seconds)
 
 
+@_own_errors("format an argument")
 def _options(**values: str | int | datetime | timedelta | None) -> list[str]:
     """Format options as single arguments, so that no value is taken for another option."""
     options = []

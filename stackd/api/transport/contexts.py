@@ -108,7 +108,7 @@ def _decode_token(token: str) -> Context:
     unpack = zlib.decompressobj()
     try:
         content = unpack.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), TOKEN_MAX_BYTES)
-        return _validate_context(msgspec.json.decode(content, type=Context), "the user token")
+        return _validate_context(_decode(content), "the user token")
     except (ValueError, zlib.error, msgspec.DecodeError) as error:
         hint = "use the complete line printed by `stackd cluster ca user NAME --role ROLE --token`"
         raise StackdError("cli.context.damaged", "the user token is truncated or corrupt", hint=hint) from error
@@ -118,7 +118,7 @@ def read_context(path: Path) -> Context:
     """Read manager addresses and credentials from a CLI context file. Raises the same errors as `load_context`."""
     try:
         with path.open("rb") as file:
-            context = msgspec.json.decode(read_limited(file, file.name), type=Context)
+            context = _decode(read_limited(file, file.name))
             if context.key:
                 _check_mode(path, os.fstat(file.fileno()).st_mode)
     except OSError as error:
@@ -134,9 +134,19 @@ def parse_context(data: bytes, origin: str) -> Context:
     if is_token(text := data.decode("utf-8-sig", errors="replace").strip()):
         return _decode_token(text)
     try:
-        return _validate_context(msgspec.json.decode(text, type=Context), origin)
+        return _validate_context(_decode(text), origin)
     except msgspec.DecodeError as error:
         raise StackdError("cli.context.damaged", f"{origin} is not a valid context: {error}") from error
+
+
+def _decode(content: bytes | str) -> Context:
+    """Decode a context's JSON. Raises only msgspec.DecodeError."""
+    try:
+        return msgspec.json.decode(content, type=Context)
+    except RecursionError:
+        raise msgspec.DecodeError("it is nested too deeply") from None
+    except UnicodeError:
+        raise msgspec.DecodeError("it is not UTF-8 text") from None
 
 
 def _validate_context(context: Context, origin: str) -> Context:

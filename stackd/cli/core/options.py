@@ -107,8 +107,8 @@ def _remember_host(ctx: click.Context, param: click.Parameter, value: str | None
 
 
 def _remember_context(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-    if value:
-        ctx.ensure_object(Invocation).context = value
+    if context := reject_empty(ctx, param, value):
+        ctx.ensure_object(Invocation).context = context
 
 
 def output_option(*formats: str) -> Callable[[Decorated], Decorated]:

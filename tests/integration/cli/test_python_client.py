@@ -59,3 +59,12 @@ def test_errors_have_their_code_and_position(tmp_path):
     (tmp_path / "stack.yaml").write_text("name: shop\nservices:\n  web: {image: a, prots: []}\n")
     assert failure(lambda: client.plan(tmp_path)).position.line == 3
     assert failure(lambda: list(client.events())).code == "api.no_daemon"
+
+
+def test_arguments_that_no_command_can_take_raise_the_clients_own_error(tmp_path):
+    client = Client(f"unix://{tmp_path}/none")
+    assert failure(lambda: Client(context="")).exit_code == 64
+    assert isinstance(failure(lambda: Client("unix:///a", context="prod")), ValueError)
+    assert "null byte" in failure(lambda: client.status("a\0")).message
+    assert "too long" in failure(lambda: list(client.logs("a" * 3_000_000))).message
+    assert "timeout" in failure(lambda: client.wait(timeout=float("inf"))).message

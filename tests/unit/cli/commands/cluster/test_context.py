@@ -46,3 +46,14 @@ def test_local_commands_that_destroy_refuse_a_saved_context(stackd, prod, monkey
         ended = stackd(*command.split())
         assert (ended.code, stackd.control.calls) == (64, [])
         assert "`stackd context use` selects" in ended.err
+
+
+def test_an_empty_context_selects_no_other_cluster(stackd):
+    assert (stackd("ps", "--context", "").code, stackd("--context=", "ps").code, stackd.control.calls) == (64, 64, [])
+
+
+@pytest.mark.parametrize("content", [b'{"a":' + b"[" * 200_000, b'{"name": "\xff"}'], ids=["nested", "binary"])
+def test_a_file_that_cannot_be_decoded_is_no_context(stackd, prod, tmp_path, content):
+    (file := tmp_path / "other.json").write_bytes(content)
+    for command in (("context", "add", "other"), ("ps", "--context")):
+        assert "is not a valid context" in stackd(*command, str(file)).err
