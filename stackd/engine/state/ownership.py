@@ -87,6 +87,13 @@ def is_foreign_secret(view: View, source: str, secret: Secret) -> bool:
     return bool(secret.stack) and source_of(view, secret.stack) != source
 
 
+def is_cluster_credential(view: View, name: str) -> bool:
+    """Return True if the cluster's settings use the secret `name`, and no stack has brought it."""
+    if (cluster := view.cluster) is None or name not in (*cluster.notify, cluster.acme and cluster.acme.dns_secret):
+        return False
+    return (secret := view.secrets.get(name)) is None or not secret.stack
+
+
 def namesake_stack(view: View, claim: VolumeClaim) -> str:
     """Return the stack whose name is the prefix of a volume's name, preferring the stack that mounts it, or "" if there is
     none.

@@ -24,7 +24,7 @@ from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
 from stackd.engine.state.model import Cluster, Revision, Service, Source
 from stackd.engine.state.outcomes import ServiceOutcome
-from stackd.engine.state.ownership import is_foreign_secret
+from stackd.engine.state.ownership import is_cluster_credential, is_foreign_secret
 from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.values import NodeState, NotificationSettings, SentNotification
 from stackd.engine.state.view import View
@@ -250,6 +250,9 @@ class NotificationSender:
 
 def forge_token(view: View, keys: Keys, source: Source, outlets: NotificationSettings) -> str:
     """Return the API token for the host of a git source, such as GitHub. Raises StackdError if there is none."""
+    if outlets.token and is_cluster_credential(view, outlets.token) and not may_share(view, source=source.name):
+        message = f'source "{source.name}" may not send the secret "{outlets.token}" of the cluster\'s settings to its git host'
+        raise StackdError("policy.secret", message, hint="store the git host's token with `stackd secret create NAME FILE`")
     token = read_secret(view, keys, source.name, outlets.token) if outlets.token else unseal_credentials(source, keys).token
     if not token:
         hint = "store the git host's API token in a secret, and set commit_status: {token: NAME}"

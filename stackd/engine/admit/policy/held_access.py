@@ -18,6 +18,7 @@ from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_c
 from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service
+from stackd.engine.state.ownership import is_cluster_credential
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
 from stackd.spec.stack import CONTAINER, DOCKER, PROCESS, TaskSpec
@@ -102,9 +103,12 @@ def redeployed_access(view: View, name: str, spec: TaskSpec, *, with_node_files:
 
 def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
     """Yield the privileges in a task spec that managers check on submission and nodes don't check again: weakened container
-    security settings, and macvlan or ipvlan networks.
+    security settings, the cluster's own credentials, and macvlan or ipvlan networks.
     """
     yield from weakened_protection(spec.container)
+    for ref in spec.container.secrets:
+        if is_cluster_credential(view, ref.source):
+            yield HostAccess(f'mounts the secret "{ref.source}" of the cluster\'s settings', "secrets")
     for attachment in spec.networks:
         network = view.networks.get(attachment.network)
         if network is not None and network.spec.driver in HOST_INTERFACE_DRIVERS:
