@@ -94,6 +94,19 @@ def is_cluster_credential(view: View, name: str) -> bool:
     return (secret := view.secrets.get(name)) is None or not secret.stack
 
 
+def are_in_other_environments(view: View, first: str, second: str) -> bool:
+    """Return True if two stacks have different environments, or are one stack with different suffixes.
+
+    Any other stack without an environment, such as a maintenance page, may be meant for all of them.
+    """
+    one, other = view.stacks.get(first), view.stacks.get(second)
+    if one is None or other is None or first == second or (one.preview and other.preview):
+        return False
+    if one.environment and other.environment:
+        return one.environment != other.environment
+    return one.name.removesuffix(one.suffix) == other.name.removesuffix(other.suffix)
+
+
 def namesake_stack(view: View, claim: VolumeClaim) -> str:
     """Return the stack whose name is the prefix of a volume's name, preferring the stack that mounts it, or "" if there is
     none.

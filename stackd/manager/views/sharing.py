@@ -8,7 +8,15 @@ from collections.abc import Iterator
 from weakref import WeakKeyDictionary
 
 from stackd.api.views import WarningView
-from stackd.engine.state.ownership import Claims, describe_source, is_foreign_secret, route_claims, source_of, volume_claims
+from stackd.engine.state.ownership import (
+    Claims,
+    are_in_other_environments,
+    describe_source,
+    is_foreign_secret,
+    route_claims,
+    source_of,
+    volume_claims,
+)
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
 
@@ -22,8 +30,9 @@ all stacks scans the services only once.
 
 def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
     """Yield a warning for each volume and host name that a service of the stack shares with a service from another git
-    source.
+    source or environment.
     """
+    yield from _environment_warnings(view, stack)
     source = source_of(view, stack)
     for service in view.services_of_stack(stack) if view.sources else ():
         if service.removing:
@@ -40,6 +49,16 @@ def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
                 yield WarningView(
                     message=f"{service.name} shares the {what} with {name} of {describe_source(owner)}", hint=_HINT
                 )
+
+
+def _environment_warnings(view: View, stack: str) -> Iterator[WarningView]:
+    """Yield a warning for each host name that is shared between environments, unless their sources differ too."""
+    claims = (one for row in view.services_of_stack(stack) if not row.removing for one in route_claims(view, row))
+    for host, service in {one.route.host: one.service for one in claims}.items():
+        rivals = (one for one in _index(view).on_host(host) if are_in_other_environments(view, stack, one.stack))
+        if rival := min((one.service for one in rivals if source_of(view, one.stack) == source_of(view, stack)), default=""):
+            message = f'{service} shares the host name "{host}" with {rival} of another environment'
+            yield WarningView(message=message, hint="give each environment its own host name")
 
 
 def source_warnings(view: View, status: SourceStatus) -> tuple[str, ...]:

@@ -25,6 +25,7 @@ from stackd.engine.state.ownership import (
     Claims,
     RouteClaim,
     VolumeClaim,
+    are_in_other_environments,
     describe_source,
     former_source,
     namesake_stack,
@@ -117,7 +118,7 @@ def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service])
     return claim.by_label and claim.service in before and claim.route in label_routing(view, before[claim.service]).routes
 
 
-def _repeatable_routes(view: View, name: str, *, is_served: bool) -> set[Route]:
+def _repeatable_routes(view: View, name: str, *, is_served: bool, by_priority: bool) -> set[Route]:
     """Return the routes from a service's proxy labels that may duplicate the host name and path of another route: those with a
     priority or for only some clients, and those that use more than the basic labels and are served by another proxy.
     """
@@ -126,7 +127,9 @@ def _repeatable_routes(view: View, name: str, *, is_served: bool) -> set[Route]:
         return set()
     routers = label_routing(view, service.submitted).routers
     basic = set(routes_from_labels(view, service.submitted).routes)
-    return {one.route for one in routers if one.priority or one.clients or not (is_served or one.route in basic)}
+    return {
+        one.route for one in routers if (by_priority and one.priority) or one.clients or not (is_served or one.route in basic)
+    }
 
 
 def may_share(view: View, principal: Principal = SYSTEM, role: UserRole = UserRole.ADMIN, *, source: str = "") -> bool:
@@ -162,7 +165,8 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
     """Raise Refusal if a new HTTP route has the same host name and path as a route of another service.
 
     Services of one stack may repeat a route in their Traefik labels, because an external proxy can tell them apart by their
-    entry points. But they cannot take a route that stackd's own ingress proxy already serves.
+    entry points. But they cannot take a route that stackd's own ingress proxy already serves. A priority doesn't
+    let one environment take the route of another.
     """
     if not new:
         return
@@ -173,7 +177,9 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
     for claim in new:
         for holder in (*claims.on_route(claim.route), *pending.on_route(claim.route)):
             are_siblings = claim.by_label and holder.by_label and claim.stack == holder.stack != ""
-            if claim.by_label and holder.by_label and any(one.route in repeatable(one.service) for one in (claim, holder)):
+            by_priority = not (is_served and are_in_other_environments(view, claim.stack, holder.stack))
+            may_repeat = (one.route in repeatable(one.service, by_priority=by_priority) for one in (claim, holder))
+            if claim.by_label and holder.by_label and any(may_repeat):
                 continue
             if holder.service != claim.service and not (are_siblings and (holder.key in keys or not is_served)):
                 how = " in its labels" if claim.by_label else ""
