@@ -89,6 +89,9 @@ class RehearsalState(enum.StrEnum):
     NOT_RUN = "not-run"
 
 
+REHEARSAL_ID_LENGTH = 6
+
+
 class Rehearsal(Record):
     """One run of a temporary copy of `stack` on its backups. A *drill* runs the deployed version with the stack's own
     choice of services.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.engine.state.data_operations import DataRollback, Rehearsal, StackData
+from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, DataRollback, Rehearsal, StackData
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import is_preview
@@ -17,6 +18,8 @@ from stackd.engine.state.view import View
 from stackd.spec.rehearsal import RehearsalSettings
 
 NO_DATA = StackData()
+
+COPY_NAME = re.compile(f"rehearsal-[0-9a-z]{{{REHEARSAL_ID_LENGTH}}}")
 
 
 def stack_data(view: View, stack: str) -> StackData:
@@ -45,6 +48,11 @@ def active_rehearsal(view: View) -> Rehearsal | None:
 
 def is_rehearsal_copy(view: View, stack: str) -> bool:
     return (rehearsal := latest_rehearsal(view)) is not None and rehearsal.copy == stack
+
+
+def has_private_output(view: View, stack: str) -> bool:
+    """Return True if a stack is or was a rehearsal's copy. Nodes keep its logs when nothing but its name is left."""
+    return COPY_NAME.fullmatch(stack) is not None and (stack not in view.stacks or is_rehearsal_copy(view, stack))
 
 
 def rehearsal_settings(view: View, stack: str) -> RehearsalSettings:

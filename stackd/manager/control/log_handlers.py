@@ -7,15 +7,19 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from functools import partial
 
+from msgspec.structs import replace
+
 from stackd.api.agent.log_filter import LineMatcher
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.time import SECOND
+from stackd.engine.state.stack_data import COPY_NAME
 from stackd.engine.state.store import View
+from stackd.engine.state.values import UserRole
 from stackd.manager.auth.scope_check import outside_limit
 from stackd.manager.control.follow_logs import follow_logs
-from stackd.manager.control.log_targets import LogTarget, present_target, removed_target, unknown_target
+from stackd.manager.control.log_targets import LogTarget, check_may_read_output, present_target, removed_target, unknown_target
 from stackd.manager.control.logs import Block, NodeSearch, line_filter, merge_logs
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
@@ -50,6 +54,9 @@ class LogHandlers:
     async def _responses(self, request: service.LogsRequest, caller: Caller) -> AsyncGenerator[service.LogLines, None]:
         LineMatcher(line_filter(request))  # refuse an invalid pattern once, instead of with a warning from each node
         target = await self._find_target(request, caller)
+        check_may_read_output(self._view, caller, name := target.selector.stack)
+        if caller.role is not UserRole.ADMIN and COPY_NAME.fullmatch(name) and (stack := self._view.stacks.get(name)):
+            request = replace(request, since_ns=max(request.since_ns, stack.created_at))  # a copy may have had this name
         async with aclosing(self._blocks(target, request)) as blocks:
             async for block in blocks:
                 if request.blocks:

@@ -8,10 +8,13 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from stackd.api.agent.logs import LogSelector, LogTask
-from stackd.base.errors import NotFound, StackdError
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Task
+from stackd.engine.state.stack_data import has_private_output
 from stackd.engine.state.store import View
+from stackd.engine.state.values import UserRole
 from stackd.manager.control.logs import can_search, receive
 from stackd.manager.core.lookup import PREFIX_LENGTH, known_service, node_name, service_not_found
 from stackd.manager.dispatcher.session import SessionLookup
@@ -51,6 +54,12 @@ class LogTarget:
             raise NotFound("service.unknown", f'"{wanted.task or wanted.service or wanted.stack}" was removed')
         tasks = (task for service in services for task in view.tasks_of_service(service.id))
         return [task for task in tasks if not task.node_id or task.node_id in view.nodes]
+
+
+def check_may_read_output(view: View, caller: Caller, stack: str) -> None:
+    """Raise Refused if only admins may read what the tasks of a stack print."""
+    if caller.role is not UserRole.ADMIN and has_private_output(view, stack):
+        raise Refused("api.access.denied", f"only an admin may read the logs of {stack}, which ran on production data")
 
 
 def present_target(view: View, name: str) -> LogTarget | None:

@@ -19,6 +19,7 @@ from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.slots.slots import is_down
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
+from stackd.manager.control.log_targets import check_may_read_output
 from stackd.manager.core.lookup import find_service
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
@@ -56,6 +57,7 @@ class RunHandlers:
     @handles(FOLLOW_RUN)
     async def follow(self, request: RunRequest, caller: Caller) -> AsyncIterator[RunOutput]:
         job = find_service(self._writer.view, request.name)
+        check_may_read_output(self._writer.view, caller, job.stack)
         follower = _RunFollower(self._writer, self._session_of, dict(request.seen_ns))
         following = asyncio.create_task(follower.follow(job.id, request.iteration or job.iteration), name="follow a run")
         try:

@@ -25,7 +25,7 @@ def judge_copy(view: View, rehearsal: Rehearsal, expected: int) -> Rehearsal | N
     if any(outcome.state is not OutcomeState.CONVERGED for _, outcome in outcomes):
         return None
     results = (f"{_short_name(rehearsal, row)} {'completed' if row.iteration else 'started'}" for row in services)
-    return replace(rehearsal, state=RehearsalState.PASSED, message=", ".join(results))
+    return replace(rehearsal, state=RehearsalState.PASSED, message=", ".join(results), output=())
 
 
 def _lack_of_nodes(view: View, rehearsal: Rehearsal, services: list[Service]) -> str:
@@ -51,7 +51,7 @@ def _failed(view: View, rehearsal: Rehearsal, service: Service, cause: Cause) ->
         state=RehearsalState.FAILED,
         message=f"{_short_name(rehearsal, service)} {how}",
         exit_code=code,
-        output=(cause.detail, *(last.last_lines if last is not None else ())),
+        output=rehearsal.output if code is not None and rehearsal.output else (cause.detail, *rehearsal.output),
     )
 
 

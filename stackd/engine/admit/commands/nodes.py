@@ -8,6 +8,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.attached_containers import delete_attached_containers, report_attached_container
 from stackd.engine.admit.commands.network_keys import activate_next_keys
+from stackd.engine.admit.commands.rehearsal_output import withhold_output
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slot_set import task_name
@@ -191,6 +192,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     before = draft.status_of(task.id)
     if before.state < TaskState.ASSIGNED:
         return False  # the task has not been assigned to this node yet
+    reported = withhold_output(draft, task, reported)
     if reported.state is before.state:
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and row.spec.lifecycle:

@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.admit.refusal import Refusal, stack_of
 from stackd.engine.admit.restore_inputs import ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.state.data_identity import Candidacy
-from stackd.engine.state.data_operations import Rehearsal, RehearsalState
+from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.environments import Preview
@@ -21,8 +21,6 @@ from stackd.engine.state.stack_data import active_rehearsal, update_stack_data
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.engine.state.volume_copies import as_next_generation, blank_copy, new_lineage
 from stackd.spec.rehearsal import TIMEOUT_RULE, is_valid_timeout
-
-_ID_LENGTH = 6
 
 _COPY_LIFETIME = Duration(DAY + HOUR)
 """Time after which a copy expires even if no leader ends its rehearsal. It exceeds the longest timeout."""
@@ -38,7 +36,7 @@ def start_rehearsal(draft: Draft, given: StartRehearsal) -> Applied:
     if given.settings.timeout_ns and not is_valid_timeout(given.settings.timeout_ns):
         raise Refusal("rehearsal.refused", TIMEOUT_RULE)
     rehearsal = Rehearsal(
-        id=draft.new_id()[-_ID_LENGTH:],
+        id=draft.new_id()[-REHEARSAL_ID_LENGTH:],
         stack=stack.name,
         settings=given.settings,
         principal=given.principal,
