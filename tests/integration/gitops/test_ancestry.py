@@ -12,7 +12,7 @@ pytestmark = pytest.mark.needs("git")
 
 def test_a_commit_descends_from_its_ancestors_and_not_from_what_a_reset_dropped(tmp_path):
     repository = Repository(tmp_path / "ops")
-    first, second, third, dropped = (repository.commit({}, str(number)) for number in range(4))
+    first, second, third, dropped = (repository.commit({"README": str(number)}) for number in range(4))
     repository.git("reset", "--hard", third)
 
     async def ask():
