@@ -97,6 +97,12 @@ def _refuse(url: str) -> Remote:
     raise _url_error(url, "not a valid URL")
 
 
+def repository_of(url: str) -> str:
+    """Reduce a git URL to its host and path, which are the same over HTTPS and SSH."""
+    place = re.sub(r"^(\w+://)?([^/@]*@)?", "", url)
+    return re.sub(r":(\d+/)?", "/", place, count=1).rstrip("/").removesuffix(".git").rstrip("/")
+
+
 def validate_ref(ref: str) -> str:
     """Return `ref` if it is a valid branch, tag or commit name ("" is the remote's HEAD).
 

@@ -22,9 +22,13 @@ class RecoveryKeyRequest(Message, frozen=True, kw_only=True):
 
 
 class ExportRequest(Message, frozen=True, kw_only=True):
-    """Request for a cluster file whose secrets are encrypted for the recovery key and for `recipients`."""
+    """Request for a cluster file whose secrets are encrypted for the recovery key and for `recipients`.
+
+    `repositories` are the hosts and paths of the checkout that it will be written to.
+    """
 
     recipients: tuple[str, ...] = ()
+    repositories: tuple[str, ...] = ()
 
 
 class ExportedFiles(Message, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.view import View
+from stackd.gitops.remote import repository_of
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.sources.cluster_file.describe import describe_cluster, describe_labels
@@ -22,9 +23,9 @@ _ACCESS_KEYS = ("git", "ssh_key", "known_hosts", "token", "username", "ca")
 """The keys that a source in the cluster file's own repository inherits."""
 
 
-def export_files(view: View, sealer: BlobSealer, others: Sequence[str]) -> dict[str, bytes]:
+def export_files(view: View, sealer: BlobSealer, others: Sequence[str], repositories: Sequence[str] = ()) -> dict[str, bytes]:
     """Return the cluster file and its secrets, encrypted for the recovery key and `others`."""
-    text, secrets = write_cluster_file(exported_entries(view, sealer))
+    text, secrets = write_cluster_file(exported_entries(view, sealer, repositories))
     recipients = list(dict.fromkeys((*(key.recipient for key in declaration(view).recovery_keys[-1:]), *others)))
     if secrets and not recipients:
         hint = "run `stackd secret keygen --recovery FILE`, or name an age key with --for"
@@ -33,18 +34,28 @@ def export_files(view: View, sealer: BlobSealer, others: Sequence[str]) -> dict[
     return {path: encrypt(data, path, recipients, now) for path, data in secrets.items()} | {CLUSTER_FILE: text.encode()}
 
 
-def exported_entries(view: View, sealer: BlobSealer) -> dict[str, Any]:
-    """Return the entries that describe the whole cluster, including the nodes that aren't declared yet."""
+def exported_entries(view: View, sealer: BlobSealer, repositories: Sequence[str] = ()) -> dict[str, Any]:
+    """Return the entries that describe the whole cluster, including the nodes that aren't declared yet.
+
+    Until a source manages the cluster, `repositories` tells which sources share the file's repository, and so its login.
+    """
     entries, names = describe_cluster(view, sealer), entry_names(view)
     for one in declaration(view).nodes:
         entries[f"nodes.{one.name}"] |= {"role": one.role.value}
     for node in view.nodes.values():
         entries[f"nodes.{names[node.id]}"] = describe_labels(node.labels) | {"id": node.id, "role": node.role.value}
+    sources = entries_in(entries, SOURCES)
     if (source := managing_source(view)) is not None:
-        own = dict(entries[f"sources.{source.name}"])
-        for value in entries_in(entries, SOURCES).values():
-            if all(value[key] == own[key] for key in _ACCESS_KEYS):
-                value |= {key: SOURCES[key].default for key in _ACCESS_KEYS}
+        inheriting = [one for one in sources.values() if all(one[key] == sources[source.name][key] for key in _ACCESS_KEYS)]
+    else:
+        near = [
+            one for one in sources.values() if repository_of(one["git"]) in repositories and (one["token"] or one["ssh_key"])
+        ]
+        inheriting = (
+            near if len({repository_of(one["git"]) for one in near}) == 1 else []
+        )  # a checkout may have several remotes
+    for value in inheriting:
+        value |= {key: SOURCES[key].default for key in _ACCESS_KEYS}
     return entries
 
 

@@ -47,7 +47,7 @@ class RebuildHandlers:
     @handles(api.EXPORT_CLUSTER)
     async def export_cluster(self, request: api.ExportRequest, caller: Caller) -> api.ExportedFiles:
         view = self._writer.store.fork().view
-        files = await self._off_loop(export_files, view, self._sealer, request.recipients)
+        files = await self._off_loop(export_files, view, self._sealer, request.recipients, request.repositories)
         message = " for ".join(filter(None, ("settings and credentials exported", ", ".join(request.recipients))))
         await self._writer.execute(
             RecordAction(kind="cluster.export", subject="cluster", message=message, principal=caller.principal)

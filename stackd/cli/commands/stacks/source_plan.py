@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,11 +13,13 @@ from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, SourceView
 from stackd.base.errors import SpecErrors, StackdError
+from stackd.cli.checkout import git_lines, repositories_of
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.core.options import StackSelection
 from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
+from stackd.gitops.remote import repository_of
 from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.redact import HIDDEN
@@ -66,9 +66,9 @@ def source_of_checkout(daemon: Daemon, top: Path, folder: Path, selection: Stack
     ]
     if not sources:
         return None
-    urls = {str(top), *(line.split(" ", 1)[-1] for line in _git(top, "config", "--get-regexp", r"^remote\..*\.url$"))}
-    found = [one for one in sources if _repository(one.location) in map(_repository, urls)]
-    found = found or [one for one in sources if one.label and _git(top, "cat-file", "-t", "--end-of-options", one.label)]
+    known = repositories_of(top)
+    found = [one for one in sources if repository_of(one.location) in known]
+    found = found or [one for one in sources if one.label and git_lines(top, "cat-file", "-t", "--end-of-options", one.label)]
     if len(found) > 1:
         names = ", ".join(one.name for one in found)
         click.echo(
@@ -77,21 +77,6 @@ def source_of_checkout(daemon: Daemon, top: Path, folder: Path, selection: Stack
             err=True,
         )
     return found[0] if len(found) == 1 else None
-
-
-def _repository(url: str) -> str:
-    """Reduce a git URL to its host and path, which are the same over HTTPS and SSH."""
-    place = re.sub(r"^(\w+://)?([^/@]*@)?", "", url)
-    return re.sub(r":(\d+/)?", "/", place, count=1).rstrip("/").removesuffix(".git").rstrip("/")
-
-
-def _git(top: Path, *arguments: str) -> list[str]:
-    """Return the lines that a git command prints, or none if it fails."""
-    try:
-        done = subprocess.run(["git", "-C", str(top), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    except FileNotFoundError:
-        return []
-    return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()
 
 
 def request_source_plan(daemon: Daemon, request: PlanSourceRequest) -> PlanView:
@@ -124,7 +109,7 @@ def checkout_plan(
     from stackd.gitops.settings import SETTINGS_FILE
 
     tree = checkout_tree(folder)
-    root_name = Path(source.path or _repository(source.location)).name
+    root_name = Path(source.path or repository_of(source.location)).name
     selected = NamedEnvironment(source.environment, source.suffix)
     found = StackReader(environment, new_names=source.new_names, named_environment=selected).read(tree, root_name)
     found = with_cluster_file(found, tree.files("")) if source.manages_cluster else found

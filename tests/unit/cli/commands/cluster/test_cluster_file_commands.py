@@ -17,6 +17,7 @@ from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, SOURCES
 from tests.support.builders.managed_cluster import STACK_KEY
+from tests.support.builders.sources import Repository
 
 
 def options_in(key):
@@ -55,6 +56,14 @@ def test_export_replaces_a_cluster_file_only_with_force(stackd, tmp_path):
     (file := tmp_path / CLUSTER_FILE).write_text("old")
     assert (stackd("cluster", "export", str(tmp_path)).code, file.read_text()) == (3, "old")
     assert (stackd("cluster", "export", str(tmp_path), "--force").code, file.read_text()) == (0, "new")
+
+
+@pytest.mark.needs("git")
+def test_export_names_the_repository_that_it_writes_to_without_its_login(stackd, tmp_path):
+    stackd.control.handlers[EXPORT_CLUSTER] = lambda request: ExportedFiles(files={"said": request.repositories[-1].encode()})
+    Repository(tmp_path / "ops").git("remote", "add", "origin", "https://ann:token@git.test/ops.git")
+    stackd("cluster", "export", str(tmp_path / "ops/cluster"))
+    assert (tmp_path / "ops/cluster/said").read_text() == "git.test/ops"
 
 
 def test_the_recovery_key_is_kept_private_is_not_replaced_by_accident_and_opens_new_files(stackd, tmp_path):
