@@ -49,7 +49,8 @@ def _settings(checkout: Path, file: StackFile, needs: StackNeeds) -> Iterator[st
     if needs.errors:
         return
     files, (stem, extension) = DirectoryFiles(checkout, file.folder, confined=False), posixpath.splitext(file.path)
-    if is_conventional(file.path) and stem.endswith("compose") and (checkout / f"{stem}.override{extension}").is_file():
+    merges_override = not file.is_declared and needs.stack.dialect != SWARM_DIALECT and is_conventional(file.path)
+    if merges_override and stem.endswith("compose") and (checkout / f"{stem}.override{extension}").is_file():
         file = replace(file, overrides=(f"{stem}.override{extension}",))
     context = LoadContext(
         file.path,

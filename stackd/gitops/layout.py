@@ -131,6 +131,11 @@ def is_variant(path: str) -> bool:
     return _has_stack_name(path) and not is_conventional(path)
 
 
+def is_set_aside(path: str) -> bool:
+    """Return True for a name that says that the file isn't deployed, such as `compose-example.yml`."""
+    return _NOT_DEPLOYED.fullmatch(_stem(path)) is not None
+
+
 def _stem(path: str) -> str:
     return posixpath.splitext(posixpath.basename(path))[0]
 
@@ -147,7 +152,7 @@ def _names_a_stack(path: str, is_alone: bool) -> bool:
     """Return True if a file name such as `app.compose.yaml` marks a stack file. In the repository root, `web-stack.yaml` is
     already a stack by the conventional rule, named `web-stack`.
     """
-    if ("/" not in path and "." not in _stem(path)) or _NOT_DEPLOYED.fullmatch(_stem(path)):
+    if ("/" not in path and "." not in _stem(path)) or is_set_aside(path):
         return False
     return bool(_NAME_FIRST.fullmatch(_stem(path)) or (is_alone and _VARIANT.fullmatch(_stem(path)) and not _is_override(path)))
 

@@ -75,8 +75,13 @@ def declared_name(text: bytes) -> str | None:
 
 def is_compose_file(text: bytes) -> bool:
     """Return True if `text` is YAML that defines at least one service in the Compose format."""
+    return any(services_in(text).values())
+
+
+def services_in(text: bytes) -> dict[str, bool]:
+    """Return the names of a file's services, with True for each that says what to run, and doesn't only override."""
     root = yaml_root(text) if b"services" in text else None
-    return isinstance(root, nodes.Mapping) and "services" in root.entries and _has_service(root.entries["services"].value)
+    return _services(root.entries["services"].value) if isinstance(root, nodes.Mapping) and "services" in root.entries else {}
 
 
 def belongs_to_another_tool(text: bytes) -> bool:
@@ -132,8 +137,15 @@ def _is_other_yaml(text: bytes) -> bool:
 
 
 def _has_service(node: nodes.Node) -> bool:
-    children = [entry.value for entry in node.entries.values()] if isinstance(node, nodes.Mapping) else []
-    return any(isinstance(child, nodes.Mapping) and child.entries.keys() & {"image", "build", "extends"} for child in children)
+    return any(_services(node).values())
+
+
+def _services(node: nodes.Node) -> dict[str, bool]:
+    return {
+        name: not entry.value.entries.keys().isdisjoint(("image", "build", "extends"))
+        for name, entry in (node.entries.items() if isinstance(node, nodes.Mapping) else ())
+        if isinstance(entry.value, nodes.Mapping)
+    }
 
 
 def yaml_root(text: bytes) -> nodes.Node | None:

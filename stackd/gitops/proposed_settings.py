@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import itertools
 import posixpath
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import Any
 
 from stackd.base.errors import StackdError
 from stackd.gitops.dialects import DialectChoice, choose_dialects
 from stackd.gitops.discovery import SUFFIXES, StackFile, is_conventional, project_name
-from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, is_variant
-from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, yaml_root
+from stackd.gitops.doubtful_files import doubtful_files
+from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, find_candidates, is_variant
+from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, services_in, yaml_root
 from stackd.gitops.patterns import pattern_for
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.compose_dialect import PROJECT_NAME
+from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
+from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
@@ -33,24 +36,78 @@ _RULES = {
 }
 
 
+VariablesIn = Callable[[str], Mapping[str, str]]
+"""Returns the variables of the `.env` file in a directory, even if git ignores it."""
+
+
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """The settings for a repository, and the reason for each stack's dialect, by the path of its file."""
+    """The settings for a repository. By path, it has each stack's dialect, and why each `doubtful` file was left out."""
 
     settings: SourceSettings
     dialects: Mapping[str, DialectChoice]
+    doubtful: Mapping[str, str]
 
 
-def propose_settings(
-    tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]] = lambda _folder: {}
-) -> Proposal:
-    """Return the proposed `.stackd.yaml` settings for the repository `tree`. They rely on no defaults, so they also suit an
-    existing git source. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
-    """
+def propose_settings(tree: SourceTree, root_name: str, variables_in: VariablesIn = lambda _folder: {}) -> Proposal:
+    """Propose the `.stackd.yaml` of a repository. It relies on no defaults, so it also suits an existing git source."""
     paths = sorted(tree.paths())
+    lists, doubtful = _file_lists(tree, paths, variables_in)
+    files, inputs, skipped = _find_stacks(tree, paths, root_name, lists)
+    parts = {path for file in files for path in inputs[file.path] if path != file.path or file.is_declared}
+    unused = {path for path in paths if path not in parts and path not in skipped and not _is_example(path)}
+    doubtful = doubtful_files({path: _text(tree, path) for path in paths}, unused) | doubtful
+    files = [file for file in files if file.is_declared or file.path not in doubtful]
+    used = {path for file in files for path in inputs[file.path]}
+    doubtful = {path: why for path, why in doubtful.items() if path not in used}
+    dialects = dialects_of(tree, files, inputs, doubtful)
+    for index, file in enumerate(files):
+        if file.overrides and not file.is_declared and dialects[file.path].dialect == SWARM_DIALECT:
+            doubtful[file.overrides[0]] = "is merged by Compose, but not by `docker stack deploy`"
+            files[index] = replace(file, overrides=(), is_declared=True)
+    settings = _settings_for(tree, files, _names(tree, files, inputs, variables_in), dialects)
+    return Proposal(_excluding_others(settings, tree, root_name, files, skipped), dialects, dict(sorted(doubtful.items())))
+
+
+def dialects_of(
+    tree: SourceTree, files: Iterable[StackFile], inputs: Mapping[str, Set[str]], doubtful: Iterable[str]
+) -> dict[str, DialectChoice]:
+    """Return the dialect that each stack and doubtful file was written for. `inputs` has the paths that a stack reads."""
+    read = {path: {path} for path in doubtful} | {file.path: inputs[file.path] for file in files}
+    return choose_dialects({path: list(filter(None, map(yaml_root, _yaml_texts(tree, own)))) for path, own in read.items()})
+
+
+def _file_lists(
+    tree: SourceTree, paths: Sequence[str], variables_in: VariablesIn
+) -> tuple[list[tuple[str, ...]], dict[str, str]]:
+    """Return the lists of files that COMPOSE_FILE gives in `.env` files, and the doubts that they raise about other files."""
+    lists = []
+    doubtful: dict[str, str] = {}
+    for folder in sorted({"", *(posixpath.dirname(path) for path in paths if not _is_example(path))}):
+        given = (posixpath.normpath(posixpath.join(folder, path)) for path in listed_files(variables_in(folder)))
+        if not (files := tuple(dict.fromkeys(given))):
+            continue
+        where = f"{FILE_LIST} of {posixpath.join(folder, VARIABLES_FILE)}"
+        beside = (path for path in paths if posixpath.dirname(path) == folder and path not in files)
+        doubtful |= {path: f"is not in {where}" for path in beside if is_conventional(path) or services_in(_text(tree, path))}
+        present = [path for path in files if _text(tree, path)]
+        if missing := next((path for path in files if path not in present), ""):
+            doubtful |= dict.fromkeys(present, f"is in {where}, with {missing}, which git doesn't have")
+        elif posixpath.dirname(files[0]) != folder:
+            doubtful |= dict.fromkeys(present, f"is in {where}, but stackd reads the .env beside {files[0]}")
+        else:
+            lists.append(files)
+    return lists, doubtful
+
+
+def _find_stacks(
+    tree: SourceTree, paths: Sequence[str], root_name: str, lists: Iterable[tuple[str, ...]]
+) -> tuple[list[StackFile], Mapping[str, Set[str]], list[str]]:
+    """Return the possible stacks, the paths that each of them reads, and the files that are certainly no stacks."""
     foreign = [path for path in paths if _is_foreign(tree, path)]
     settings = SourceSettings(
         top=_RULES[COMPOSE_DIALECT],
+        stacks={str(number): DeployRules(files=files) for number, files in enumerate(lists)},
         skips_errors=True,
         merges_overrides=any(posixpath.splitext(path)[0].endswith("compose.override") for path in paths),
         exclude=tuple(map(pattern_for, (*foreign, *_outranked(set(paths) - set(foreign))))),
@@ -71,45 +128,64 @@ def propose_settings(
     parts = set(further) & second.paths_read(with_stack_files=True)
     unbuilt = {stack.file for stack in found.stacks if any(one.code == NEEDS_BUILD for one in stack.warnings)}
     examples = sorted(path for path in unbuilt if not _may_be_deployed(path))
-    files = tuple(file for file in files if file.path not in {*parts, *examples})
-    listed = [file.path for file in files if file.path not in paths or not _counts_everywhere(file.path)]
-    skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
-    settings = replace(
-        settings,
-        include=tuple(map(pattern_for, listed)),
-        exclude=tuple(map(pattern_for, (*skipped, *examples))),
-        names=_names(tree, files, variables_in),
-    )
-    return _with_dialects(settings, tree, files, second.inputs())
-
-
-def _with_dialects(
-    settings: SourceSettings, tree: SourceTree, files: Sequence[StackFile], inputs: Mapping[str, Iterable[str]]
-) -> Proposal:
-    """Set the dialect of most stacks at the top level, and that of the others by name. `inputs` has the paths read."""
-    texts = {file.path: [_text(tree, path) for path in sorted(inputs[file.path]) if path.endswith(SUFFIXES)] for file in files}
-    dialects = choose_dialects({path: list(filter(None, map(yaml_root, own))) for path, own in texts.items()})
-    usual = max(_RULES, key=[choice.dialect for choice in dialects.values()].count)
-    others = {
-        settings.names.get(file.path) or declared_name(_text(tree, file.path)) or file.name: _RULES[dialect]
+    stacks = [
+        replace(file, name=project_name(posixpath.basename(file.folder) or root_name)) if file.is_declared else file
         for file in files
-        if (dialect := dialects[file.path].dialect) != usual
-    }
-    return Proposal(replace(settings, top=_RULES[usual], stacks=others), dialects)
+        if file.is_declared or not (file.path in parts or file.path in examples)
+    ]
+    skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
+    return stacks, second.inputs(), [*skipped, *examples]
+
+
+def _settings_for(
+    tree: SourceTree, files: Sequence[StackFile], names: Mapping[str, str], dialects: Mapping[str, DialectChoice]
+) -> SourceSettings:
+    """Return settings under which `files` are stacks. The dialect of most is set at the top level, and the other by name."""
+    usual = max(_RULES, key=[choice.dialect for choice in dialects.values()].count)
+    stacks = {}
+    for file in files:
+        rules = DeployRules() if (dialect := dialects[file.path].dialect) == usual else _RULES[dialect]
+        if file.is_declared or dialect != usual:
+            stacks[names[file.path]] = replace(rules, files=file.paths if file.is_declared else None)
+    single, paths = [file for file in files if not file.is_declared], set(tree.paths())
+    return SourceSettings(
+        top=_RULES[usual],
+        stacks=stacks,
+        skips_errors=True,
+        merges_overrides=any(file.overrides for file in single),
+        include=tuple(pattern_for(file.path) for file in single if file.path not in paths or not _counts_everywhere(file.path)),
+        names={file.path: names[file.path] for file in single if names[file.path] != _written_name(tree, file)},
+    )
+
+
+def _excluding_others(
+    settings: SourceSettings, tree: SourceTree, root_name: str, files: Iterable[StackFile], skipped: Iterable[str]
+) -> SourceSettings:
+    """Exclude `skipped`, and whatever else a source would load besides `files`. Excluding one file can make another count."""
+    paths, wanted, others = list(tree.paths()), {file.path for file in files}, list(skipped)
+    while True:
+        settings = replace(settings, exclude=(*settings.exclude, *map(pattern_for, others)))
+        found = find_candidates(paths, tree.links, root_name, settings, new_names=True).files
+        if not (others := [file.path for file in found if file.path not in wanted]):
+            return settings
 
 
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
-        "dialect": settings.top.dialect,
-        "env_file": settings.top.env_file_format,
+        **_rules_document(settings.top),
         "overrides": "merge" if settings.merges_overrides else "",
         "on_error": "skip-stack" if settings.skips_errors else "",
         "include": list(settings.include),
         "exclude": list(settings.exclude),
         "names": dict(settings.names),
-        "stacks": {name: {"dialect": one.dialect, "env_file": one.env_file_format} for name, one in settings.stacks.items()},
+        "stacks": {name: _rules_document(one) for name, one in settings.stacks.items()},
     }
+    return {key: value for key, value in document.items() if value}
+
+
+def _rules_document(rules: DeployRules) -> dict[str, Any]:
+    document = {"files": list(rules.files or ()), "dialect": rules.dialect, "env_file": rules.env_file_format}
     return {key: value for key, value in document.items() if value}
 
 
@@ -139,39 +215,54 @@ def _may_be_deployed(path: str) -> bool:
     is_other_variant = is_variant(path) and not {"prod", "production"} & set(
         posixpath.basename(path).replace("-", ".").split(".")
     )
-    return not is_other_variant and not _NOT_DEPLOYED & set(path.split("/")[:-1])
+    return not is_other_variant and not _is_example(path)
 
 
-def _names(tree: SourceTree, files: Sequence[StackFile], variables_in: Callable[[str], Mapping[str, str]]) -> dict[str, str]:
-    """Return a name, made from its path, for each stack whose own name is invalid or not unique. A project that `.env` names
-    keeps that name, because the names of its volumes start with it.
+def _is_example(path: str) -> bool:
+    return not _NOT_DEPLOYED.isdisjoint(path.split("/")[:-1])
+
+
+def _names(
+    tree: SourceTree, files: Sequence[StackFile], inputs: Mapping[str, Set[str]], variables_in: VariablesIn
+) -> dict[str, str]:
+    """Return the name of each stack, by path. It keeps its own, which `.env` may set, because the names of its volumes start
+    with it. If that is invalid or not unique, one is made from the path, and leaves room for the names of the services.
     """
-    written = {file.path: declared_name(_text(tree, file.path)) or file.name for file in files}
-    own = written | {
+    names = {file.path: _written_name(tree, file) for file in files} | {
         file.path: name
         for file in files
-        if is_conventional(file.path) and (name := variables_in(file.folder).get(PROJECT_NAME))
+        if (file.is_declared or is_conventional(file.path)) and (name := variables_in(file.folder).get(PROJECT_NAME))
     }
-    counts = Counter(own.values())
-    names: dict[str, str] = {}
-    for path, name in own.items():
-        if counts[name] == 1 and parse_or_default(stack_name, name, ""):
-            names |= {path: name} if name != written[path] else {}
-            continue
-        last = derived_name(path, name)
-        words = (
-            [*path.split("/")[:-1], last]
-            if posixpath.basename(posixpath.dirname(path)).lower() != last
-            else path.split("/")[:-1]
-        )
-        choices = (project_name("-".join(words[start:]))[-MAX_NAME:] for start in range(max(len(words) - 2, 0), -1, -1))
-        if unique := next((one for one in choices if one not in counts and parse_or_default(stack_name, one, "")), ""):
-            names[path], counts[unique] = unique, 1
+    counts = Counter(names.values())
+    for path, name in names.items():
+        if counts[name] > 1 or not parse_or_default(stack_name, name, ""):
+            longest = max((len(one) for text in _yaml_texts(tree, inputs[path]) for one in services_in(text)), default=0)
+            choices = _names_from_path(path, derived_name(path, name), room=MAX_NAME - longest - 1)
+            names[path] = next(one for one in choices if one not in counts and parse_or_default(stack_name, one, ""))
+            counts[names[path]] = 1
     return names
+
+
+def _names_from_path(path: str, last: str, room: int) -> Iterator[str]:
+    """Yield names that end in `last`, with more and more of the directories in `path`, and finally numbered ones."""
+    words = path.split("/")[:-1]
+    words += [] if words and words[-1].lower() == last else [last]
+    for start in range(max(len(words) - 2, 0), -1, -1):
+        yield project_name("-".join(words[start:]))[: max(room, 1)].rstrip("-_")
+    yield from (f"stack-{number}" for number in itertools.count(1))
+
+
+def _written_name(tree: SourceTree, file: StackFile) -> str:
+    paths = reversed(file.paths) if file.is_declared else (file.path,)
+    return next(filter(None, (declared_name(_text(tree, path)) for path in paths)), file.name)
+
+
+def _yaml_texts(tree: SourceTree, paths: Iterable[str]) -> list[bytes]:
+    return [_text(tree, path) for path in sorted(paths) if path.endswith(SUFFIXES)]
 
 
 def _text(tree: SourceTree, path: str) -> bytes:
     try:
-        return tree.files(posixpath.dirname(path)).text(posixpath.basename(path))
+        return tree.files("").text(path)
     except StackdError:
         return b""

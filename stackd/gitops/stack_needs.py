@@ -14,9 +14,9 @@ from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, deni
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.load_options import override_texts, with_source_rules
 from stackd.gitops.settings import SourceSettings
-from stackd.gitops.shared_objects import conflicts_between, share_networks
+from stackd.gitops.shared_objects import conflicts_between, share_networks, undefined_externals
 from stackd.gitops.snapshot import SourceTree, TreeFiles
-from stackd.spec.compose_dialect import PROJECT_NAME
+from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.encrypted_variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack, load_document
@@ -24,9 +24,11 @@ from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
-from stackd.spec.stack import ExternalKind, StackSpec
+from stackd.spec.stack import External, ExternalKind, StackSpec
 
 _UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home", UNAVAILABLE)
+_NOT_NEEDED = frozenset({PROJECT_NAME, FILE_LIST, FILE_SEPARATOR})
+"""The variables that settings take the place of."""
 _SECRET_KEY = re.compile(r"secrets\.|\S+\.env_file\b")
 
 
@@ -44,11 +46,12 @@ class SeededVolume:
 class StackNeeds:
     """The prerequisites for deploying a stack from git: allowlist entries, external objects, variables without a value, and
     files that git doesn't have. Of those, `secret_files` are env files and secrets, which may be committed encrypted. `errors`
-    are its other errors, which need a change of its files. `images` must be built. `stack` is incomplete if anything is
-    missing.
+    are its other errors, which need a change of its files. `images` must be built. `stack` is incomplete unless
+    `has_loaded`.
     """
 
     stack: LoadedStack
+    paths: tuple[str, ...]
     host_access: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
@@ -56,6 +59,7 @@ class StackNeeds:
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
     images: tuple[str, ...] = ()
+    has_loaded: bool = False
     differences: tuple[str, ...] = ()
     """The ways in which the deployment would differ from the checkout (`checkout_differences`)."""
 
@@ -75,6 +79,15 @@ class StackNeeds:
         labels = (pair for one in self.spec.services for pair in (*one.settings.labels, *one.task.container.labels))
         lists = (value for key, value in labels if key.startswith("traefik.http.") and key.endswith(".middlewares"))
         return sorted({name for value in lists for name in map(str.strip, value.split(",")) if name.endswith("@file")})
+
+
+def objects_to_create(stacks: Sequence[StackNeeds]) -> list[External]:
+    """Return the external objects that no stack defines. Those named after a stack that hasn't loaded are left out: it may
+    define them, and would be refused if they existed.
+    """
+    unknown = tuple(f"{one.spec.name}_" for one in stacks if not one.has_loaded)
+    own = {item for one in stacks for item in one.spec.externals if item.name.startswith(f"{one.spec.name}_")}
+    return [one for one in undefined_externals([one.spec for one in stacks]) if one in own or not one.name.startswith(unknown)]
 
 
 def subnets_for(stacks: Iterable[StackNeeds], network: str) -> Iterator[str]:
@@ -146,7 +159,7 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
             if isinstance(error, SpecErrors)
             else (Problem(error.code, error.message, Position(file.path), error.hint),)
         )
-        return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), errors=own)
+        return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), file.paths, errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
@@ -156,8 +169,10 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     return StackNeeds(
         stack=stack,
+        paths=file.paths,
+        has_loaded=not errors,
         host_access=allowlist_entries(denied_host_access(spec, DATA_FOLDERS)),
-        variables=tuple(sorted({*unset.values(), *(looked_up.names & ignored_variables.keys() - {PROJECT_NAME})})),
+        variables=tuple(sorted({*unset.values(), *(looked_up.names & ignored_variables.keys() - _NOT_NEEDED)})),
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.key)),
         volumes=_seeded_volumes(file, spec),

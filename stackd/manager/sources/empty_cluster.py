@@ -41,13 +41,11 @@ _CONTENT = b"unknown"
 
 
 class EmptyCluster:
-    """A new cluster without nodes, whose one git source has the host access `allowed`."""
+    """A new cluster without nodes, and with one git source."""
 
-    def __init__(self, now: Instant, allowed: Iterable[str] = (HOST,)) -> None:
+    def __init__(self, now: Instant) -> None:
         self._store, self._key = Store(), RootKey.generate()
-        self._source = Source(
-            name=_SOURCE, kind=SourceKind.GIT, location="/", allowed=tuple(allowed), manages_cluster=True, needs_approval=True
-        )
+        self._source = Source(name=_SOURCE, kind=SourceKind.GIT, location="/", manages_cluster=True, needs_approval=True)
         authority = CertificateAuthority(
             cluster="", root_pem=b"", issuer="", sealed_key=b"", sealed_secrets=b"", created_at=now
         )
@@ -55,6 +53,7 @@ class EmptyCluster:
             inputs.FullPass(),
             inputs.RaiseLevel(level=FEATURE_LEVEL),
             inputs.CreateAuthority(authority=authority, principal=SYSTEM),
+            inputs.UpdateCluster(disallow=(HOST,), principal=SYSTEM),
             inputs.PutSource(source=self._source, principal=SYSTEM, with_credentials=True),
         )
         for reply in forecast(self._store, setup, now, ahead=False).replies:
@@ -88,15 +87,20 @@ class EmptyCluster:
         stacks: Sequence[LoadedStack],
         environment: NamedEnvironment = NO_ENVIRONMENT,
         created: Iterable[External] = (),
+        allowed: Iterable[str] = (HOST,),
     ) -> dict[str, Problem]:
         """Return why each stack would be refused if `stacks` were deployed together, by name. The cluster stays as it is.
 
-        The objects in `created` exist beforehand, as do the external ones that none of the stacks defines.
+        The objects in `created` exist beforehand, as do the external ones that none of the stacks defines. `allowed` is
+        the host access that an admin has granted.
         """
         store, loaded = self._store.fork(), {one.spec.name: one for one in stacks}
         specs = [_without_secrets(one.spec) for one in loaded.values()]
         existing = dict.fromkeys((*created, *undefined_externals(specs)))
-        forecast(store, [command for one in existing for command in self._creation(one)], store.view.now, ahead=False)
+        grants = (inputs.UpdateCluster(allow=(entry,), principal=SYSTEM) for entry in allowed)
+        forecast(
+            store, [*grants, *(command for one in existing for command in self._creation(one))], store.view.now, ahead=False
+        )
         prepared = prepare(((one, Owner(source=_SOURCE, file=loaded[one.name].file)) for one in specs), self._key)
         keys = apply_compose_keys(store.view, specs, prepared)  # `LoadedStack.unsupported_keys` lists what this refuses
         command = inputs.DeployRevision(

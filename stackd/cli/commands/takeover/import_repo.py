@@ -1,4 +1,4 @@
-"""`stackd import repo`: prepare an existing Compose repository for use as a git source, without changing its stack files."""
+"""`stackd import repo`: prepare an existing repository for use as a git source, without changing its stack files."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING
 import click
 
 from stackd.base.errors import NotFound, SpecErrors
+from stackd.base.time import Instant
 from stackd.cli.commands.takeover.write_files import write_new_file
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.spec.load_context import COMPOSE_DIALECT, SWARM_DIALECT
 from stackd.spec.report import problem_record
 from stackd.spec.stack import ExternalKind
 from stackd.spec.yaml_writer import yaml_text
@@ -32,53 +34,65 @@ if TYPE_CHECKING:
 @output_option("table", "json")
 @pass_invocation
 def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
-    """Prepare a repository of Compose files for deployment from git.
+    """Prepare a repository of Compose or Swarm files for deployment from git.
 
-    Writes DIR/.stackd.yaml, unless it exists, and changes no other file. Lists what each stack still needs (access to hosts,
-    external networks, variables, secrets and files that git ignores), and prints the commands that provide it. No daemon is
-    needed.
+    Writes DIR/.stackd.yaml, unless it exists, and changes no other file. Says for which tool each stack was written and what it
+    still needs (access to hosts, external networks, variables, secrets and files that git ignores), prints the commands that
+    provide it, and checks that a new cluster would then accept the stack. Files whose use is unclear are listed and left out.
+    No daemon is needed.
     """
     from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables  # lazy imports: they take 0.1 s
     from stackd.gitops.checkout_differences import with_differences
     from stackd.gitops.directory import DirectoryFiles
-    from stackd.gitops.proposed_settings import propose_settings, settings_document
+    from stackd.gitops.environments import as_overlay
+    from stackd.gitops.proposed_settings import dialects_of, propose_settings, settings_document
     from stackd.gitops.reader import StackReader
-    from stackd.gitops.settings import SETTINGS_FILE, load_settings
+    from stackd.gitops.settings import SETTINGS_FILE, load_settings, read_settings
     from stackd.gitops.stack_needs import needs_of_stacks
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
-    variables_in = cache(partial(dotenv_variables, folder))
     exists = path.exists() or path.is_symlink()
-    proposed = propose_settings(tree, name, variables_in)
-    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (proposed.settings, ())
+    proposed = propose_settings(tree, name, cache(partial(dotenv_variables, folder)))
+    proposal = settings_document(proposed.settings)
+    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (read_settings(yaml_text(proposal).encode()), ())
     if problems:
         raise SpecErrors(problems)
-    found = StackReader({}, settings=settings).read(tree, name)
-    if not found.files:
+    reader = StackReader({}, settings=settings)
+    found, inputs = reader.read(tree, name), reader.inputs()
+    used = {path for file in found.files for path in inputs[file.path]}
+    doubtful = {
+        path: why
+        for path, why in proposed.doubtful.items()
+        if path not in used and not ((overlay := as_overlay(path)) and overlay.environment in settings.environments)
+    }
+    if not found.files and not doubtful:
         raise NotFound(
             "cli.files.none",
             f"no Compose file in {folder}",
             hint="pass the root of a git checkout; files that git ignores are not searched",
         )
+    dialects = dialects_of(tree, found.files, inputs, doubtful) if exists else proposed.dialects
     stacks = needs_of_stacks(found.files, tree, settings, ignored_variables(folder, tree, found.files))
-    stacks = with_differences(folder, tree, found.files, stacks)
-    proposal = settings_document(proposed.settings)
+    stacks = _with_refusals(with_differences(folder, tree, found.files, stacks), invocation.now())
+    stacks = [_with_wrong_dialect(one, dialects[one.file]) for one in stacks]
     if not exists and not dry_run:
         write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
     skipped = {path: without_exclude.skipped.get(path, reason) for path, reason in found.skipped.items()}  # the real reasons
+    skipped |= {path: why for path, why in doubtful.items() if path in skipped}
     steps = list(_steps(folder, stacks))
     if invocation.as_json:
         report = {
             "settings": proposal,
             "written": not exists and not dry_run,
-            "stacks": [_record(one) for one in stacks],
+            "stacks": [_record(one, dialects[one.file]) for one in stacks],
+            "doubtful": [{"path": path, "reason": reason} for path, reason in doubtful.items()],
             "skipped": [{"path": path, "reason": reason} for path, reason in skipped.items()],
             "commands": [command for _, commands in steps for command in commands],
         }
         click.echo(document("RepositoryImport", report))
         return
-    for line in _stack_lines(stacks, proposed.dialects, skipped):
+    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful)):
         click.echo(line)
     if not exists and not dry_run:
         click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
@@ -87,6 +101,27 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         click.echo(yaml_text(proposal), nl=False)
     for title, commands in steps:
         click.echo("\n".join((f"\n# {title}", *commands)))
+
+
+def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeeds]:
+    """Add to each stack's errors why a new cluster would refuse it, even after the commands that `_steps` prints."""
+    from stackd.engine.state.host_policy import DATA_FOLDERS
+    from stackd.gitops.stack_needs import objects_to_create
+    from stackd.manager.sources.empty_cluster import EmptyCluster
+
+    cluster = EmptyCluster(now)
+    allowed = {*DATA_FOLDERS, *(entry for one in stacks for entry in one.host_access)}
+    loaded = [one.stack for one in stacks if one.has_loaded and not one.errors]
+    refused = cluster.refusals(loaded, created=objects_to_create(stacks), allowed=sorted(allowed))
+    return [replace(one, errors=(*one.errors, refused[one.spec.name])) if one.spec.name in refused else one for one in stacks]
+
+
+def _with_wrong_dialect(one: StackNeeds, choice: DialectChoice) -> StackNeeds:
+    """Report it if existing settings give a Swarm stack Compose's life cycle, as those that stackd 1.1 proposed do."""
+    if choice.is_guess or (choice.dialect, one.stack.dialect) != (SWARM_DIALECT, COMPOSE_DIALECT):
+        return one
+    difference = "with `dialect: compose`, services without a restart policy are not restarted; set `dialect: swarm`"
+    return replace(one, differences=(*one.differences, difference))
 
 
 def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
@@ -102,11 +137,14 @@ def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
     }
 
 
-def _record(one: StackNeeds) -> dict[str, object]:
+def _record(one: StackNeeds, choice: DialectChoice) -> dict[str, object]:
     volumes = [{"name": volume.name, "path": volume.path} for volume in one.volumes]
     return {
         "name": one.spec.name,
         "file": one.file,
+        "files": one.paths,
+        "dialect": {"name": choice.dialect, "reason": choice.reason, "guessed": choice.is_guess},
+        "admitted": one.has_loaded and not one.errors,
         **_needs(one),
         "volumes": volumes,
         "differences": one.differences,
@@ -114,26 +152,33 @@ def _record(one: StackNeeds) -> dict[str, object]:
     }
 
 
-def _stack_lines(
-    stacks: Iterable[StackNeeds], dialects: Mapping[str, DialectChoice], skipped: Mapping[str, str]
-) -> Iterator[str]:
+def _stack_lines(stacks: Iterable[StackNeeds], dialects: Mapping[str, DialectChoice]) -> Iterator[str]:
     for one in stacks:
         lines = [f"  {kind.replace('_', ' ')}: {', '.join(names)}" for kind, names in _needs(one).items() if names]
         lines += [
             f"  error: {error.position}: {error.message}" + (f" ({error.hint})" if error.hint else "") for error in one.errors
         ]
         lines += [f"  differs from the checkout: {difference}" for difference in one.differences]
-        yield f"{one.spec.name} ({one.file}){'' if lines else ': ready'}"
-        if choice := dialects.get(one.file):
-            yield f"  {'probably ' if choice.is_guess else ''}written for {choice.dialect.title()}, because {choice.reason}"
+        yield f"{one.spec.name} ({', '.join(one.paths)}){'' if lines else ': ready'}"
+        choice = dialects[one.file]
+        yield f"  {'probably ' if choice.is_guess else ''}written for {choice.dialect.title()}, because {choice.reason}"
         yield from lines
+        if not one.has_loaded and not one.errors:
+            yield "  not checked further until it has its files and variables"
         yield from (f"  {volume.path} is writable, so it becomes the volume {volume.name}" for volume in one.volumes)
-    yield from (f"skipped {path}: {reason}" for path, reason in skipped.items())
+
+
+def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> Iterator[str]:
+    yield from (f"skipped {path}: {reason}" for path, reason in skipped.items() if path not in doubtful)
+    if doubtful:
+        yield "\nLeft out, because it is unclear how they are deployed:"
+        yield from (f"  {path} {reason}" for path, reason in doubtful.items())
+        yield "To deploy them, add `stacks: {NAME: {files: [BASE, OVERLAY]}}` to .stackd.yaml, and run this command again."
 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
-    from stackd.gitops.stack_needs import allow_command, outermost
+    from stackd.gitops.stack_needs import allow_command, objects_to_create, outermost
 
     def shown(path: str) -> str:
         return shlex.quote(str(folder / path))
@@ -148,7 +193,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             [allow_command((entry,)) for entry in entries]
         ),
         "Create the external networks, configs and secrets that no stack defines.": [
-            _create_command(stacks, kind, name) for kind in ExternalKind for name in _undefined_externals(stacks, kind)
+            _create_command(stacks, one.kind, one.name) for one in objects_to_create(stacks)
         ],
         "Load Traefik's dynamic configuration. Routes answer 503 while their middlewares are unknown.": (
             ["stackd cluster update --middlewares FILE"] if any(one.file_middlewares() for one in stacks) else []
@@ -164,7 +209,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             for one in stacks
             if one.images
             for command in (
-                f"docker compose -f {shown(one.file)} -p {one.spec.name} build",
+                f"docker compose -f {' -f '.join(map(shown, one.paths))} -p {one.spec.name} build",
                 *(f"stackd image push {shlex.quote(image)}" for image in one.images),
             )
         ],
@@ -199,8 +244,3 @@ def _create_command(stacks: Sequence[StackNeeds], kind: ExternalKind, name: str)
 def _copy_command(folder: Path, volume: SeededVolume) -> str:
     target = f"$(docker volume inspect --format '{{{{.Mountpoint}}}}' {volume.name})"
     return f'docker volume create {volume.name} && cp -a {shlex.quote(f"{folder / volume.path}/.")} "{target}"'
-
-
-def _undefined_externals(stacks: Sequence[StackNeeds], kind: ExternalKind) -> list[str]:
-    defined = {item.name for one in stacks for item in getattr(one.spec, f"{kind}s")}
-    return sorted({name for one in stacks for name in one.externals(kind)} - defined)

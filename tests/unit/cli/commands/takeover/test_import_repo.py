@@ -44,6 +44,8 @@ def test_import_repo_writes_only_stackd_yaml_and_lists_the_remaining_steps_with_
     assert needs == {
         "name": "vault",
         "file": "vault/compose.yaml",
+        "files": ["vault/compose.yaml"],
+        "dialect": {"name": "swarm", "reason": "only Swarm uses secrets.token.external", "guessed": False},
         "host_access": ["/opt/keys", "host"],
         "external_networks": ["proxy", "shared"],
         "external_secrets": ["token"],
@@ -186,3 +188,72 @@ def test_commands_cover_fixed_addresses_and_middlewares_from_files(stackd, tmp_p
     _, report = imported(stackd, tmp_path, {"a/compose.yaml": text + "networks: {lan: {external: true}}"})
     wanted = {"stackd network create lan --subnet 172.30.5.0/24", "stackd cluster update --middlewares FILE"}
     assert wanted <= set(report["commands"])
+
+
+OVERLAY = "services: {app: {user: ann}}"
+FOR_SWARM = app("deploy: {mode: global}")
+
+
+@pytest.mark.parametrize(
+    ("files", "stacks", "doubtful"),
+    [
+        ({"a/compose.deploy.yml": STACK, "a/compose.prod.yml": STACK}, [], "a/compose.deploy.yml a/compose.prod.yml"),
+        ({"a/compose.dev.yml": STACK, "a/compose.prod.yml": STACK}, ["a/compose.prod.yml"], ""),
+        ({"a.yml": STACK, "live.yml": OVERLAY, "b.yml": STACK.replace("app:", "db:")}, ["b.yml"], "a.yml live.yml"),
+        ({"a/compose.yml": STACK, "a/compose.prod.yml": OVERLAY}, ["a/compose.yml"], "a/compose.prod.yml"),
+        ({"compose.yml": FOR_SWARM, "compose.override.yml": OVERLAY}, ["compose.yml"], "compose.override.yml"),
+        (
+            {"compose.yml": "include:\n- a/x.yml\n# - ./b/compose.yml\n", "a/x.yml": STACK, "b/compose.yml": STACK},
+            ["compose.yml"],
+            "b/compose.yml",
+        ),
+        (
+            {"a/.env": "COMPOSE_FILE=x.yml:../y.yml", "a/x.yml": STACK, "y.yml": OVERLAY, "a/compose.yml": STACK},
+            ["a/x.yml y.yml"],
+            "a/compose.yml",
+        ),
+        ({".env": "COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=x.yml;y.yml", "x.yml": STACK, "y.yml": OVERLAY}, ["x.yml y.yml"], ""),
+        ({".env": "COMPOSE_FILE=x.yml:/y.yml", "x.yml": STACK, "y.yml": STACK}, [], "x.yml y.yml"),
+        ({".env": "COMPOSE_FILE=a/compose.yml", "a/compose.yml": STACK}, [], "a/compose.yml"),
+    ],
+)
+def test_import_follows_compose_file_and_leaves_out_what_it_cannot_know(stackd, tmp_path, files, stacks, doubtful):
+    checkout, report = imported(stackd, tmp_path, {".gitignore": ".env", **files})
+    assert [" ".join(one["files"]) for one in report["stacks"]] == stacks
+    assert [one["path"] for one in report["doubtful"]] == doubtful.split()
+    assert all(one["admitted"] and not one["variables"] and not one["differences"] for one in report["stacks"])
+    assert not stacks or stackd("validate", "--git", "-f", str(checkout.path)).code == 0
+
+
+def test_doubt_ends_when_the_files_are_listed_and_a_wrong_dialect_is_pointed_out(stackd, tmp_path):
+    checkout, _ = imported(stackd, tmp_path, {"a.yml": FOR_SWARM, "live.yml": OVERLAY})
+    settings = checkout.path / ".stackd.yaml"
+    settings.write_text(settings.read_text() + "stacks: {shop: {files: [a.yml, live.yml]}}")
+    out = stackd("import", "repo", str(checkout.path)).out
+    assert ("shop (a.yml, live.yml): ready" in out, "Left out" in out) == (True, False)
+    settings.write_text(settings.read_text().replace("swarm", "compose"))
+    assert "are not restarted" in stackd("import", "repo", str(checkout.path)).out
+
+
+def test_stacks_are_admitted_with_what_the_printed_commands_provide(stackd, tmp_path):
+    needy = app("volumes: [/opt/a:/a, /srv/a:/b], secrets: [s]") + "secrets: {s: {external: true}}"
+    _, report = imported(stackd, tmp_path, {"a.yml": needy, "b.yml": app("depends_on: [databse]")})
+    assert [[error["code"] for error in one["errors"]] for one in report["stacks"]] == [[], ["deploy.depends.missing"]]
+
+
+def test_stack_is_refused_if_the_printed_commands_would_not_allow_enough(stackd, tmp_path, monkeypatch):
+    monkeypatch.setattr("stackd.gitops.stack_needs.allowlist_entries", lambda _denied: ())
+    _, report = imported(stackd, tmp_path, {"a.yml": app("volumes: [/opt/a:/a]")})
+    assert [error["code"] for error in report["stacks"][0]["errors"]] == ["policy.path"]
+
+
+def test_network_of_a_stack_that_does_not_load_yet_is_not_created_by_hand(stackd, tmp_path):
+    user = STACK + "networks: {default: {name: db_default, external: true}}"
+    _, report = imported(stackd, tmp_path, {"db/compose.yml": "include: [missing.yml]", "web/compose.yml": user})
+    assert "network create" not in str(report["commands"])
+
+
+def test_invented_names_leave_room_for_the_services(stackd, tmp_path):
+    text = STACK.replace("app:", "s" * 30 + ":")
+    _, report = imported(stackd, tmp_path, {f"{'x' * 40}{site}/proxy/compose.yml": text for site in "ab"})
+    assert len({one["name"] for one in report["stacks"] if one["admitted"]}) == 2
