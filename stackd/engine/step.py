@@ -34,7 +34,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
-from stackd.engine.outcome.deadlines import extend_deadlines
+from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
@@ -45,8 +45,8 @@ from stackd.engine.slots import reaper
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
+from stackd.engine.slots.readiness import schedule_stability_check
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.volumes import reconcile_volumes
@@ -59,7 +59,7 @@ from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.canary import check_canary, fill_canary
 from stackd.engine.update.early_checks import grant_early_checks
-from stackd.engine.update.rollout import count_failures
+from stackd.engine.update.rollout import count_failures, watch_first_tasks
 from stackd.engine.update.rollout_messages import update_rollout_message
 from stackd.engine.update.updater import follow_placements, suspend_update, update
 from stackd.spec.stack import ServiceMode
@@ -178,8 +178,8 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     if service.stop is not None and not (service.is_shutting_down or service.is_triggered):
         stopped.reconcile(SlotSet(draft, service, dirty.services[service_id]))
         return
-    if not service.is_shutting_down and check_canary(draft, service):
-        service = draft.services.get(service_id) or service  # a failed canary may have rolled it back
+    if not service.is_shutting_down and (check_canary(draft, service) or enforce_deadline(draft, service)):
+        service = draft.services.get(service_id) or service  # the failure may have rolled it back
         dirty.mark([service_id])
     if not service.is_shutting_down and unfinished_canary(draft, service) is not None:
         _reconcile_beside_canary(draft, dirty, service)
@@ -209,8 +209,11 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         _advance_run(slots, dirty)
         return
     if _may_have_tasks(slots, dirty, present):
+        had_tasks = has_started(draft, present)
         _orchestrate(slots)
         update(slots)
+        if not had_tasks:
+            watch_first_tasks(slots)
 
 
 def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
@@ -306,6 +309,7 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
     slots = SlotSet(draft, service, scope)
     schedule_stability_check(slots)
+    watch_deadline(draft, service)
     reaper.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
     if service_id in dirty.waiting and not still_waits(draft, service):

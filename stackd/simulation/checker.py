@@ -23,7 +23,6 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import Decision, step
-from stackd.engine.update.update_slots import END_OF_SLOTS
 from stackd.simulation.health import HealthChecker
 from stackd.simulation.invariants import TemporalInvariants
 from stackd.simulation.rollback_targets import RollbackTargets
@@ -230,26 +229,11 @@ def _is_substantive_change(view: View, row: Row) -> bool:
         case TaskStatus() if before is not None:
             return row.state is not before.state
         case Rollout() if before is not None:
-            return _without_message(row) != _without_message(before) or _has_skipped_slot(before, row)
+            return bool(msgspec.structs.replace(row, message=before.message) != before)
         case Event():
             return row.kind != "task.unplaceable"
         case _:
             return True
-
-
-def _without_message(row: Rollout) -> Rollout:
-    """Return a rollout record without its status message and its position in the scan of replica slots, for comparison."""
-    return msgspec.structs.replace(row, message="", cursor=END_OF_SLOTS, sweep=False)
-
-
-def _has_skipped_slot(before: Rollout, row: Rollout) -> bool:
-    """Return True if a rolling update's scan had moved past a replica slot that still needs updating. `before` is the update's
-    stored record, and `row` is the record after reconciling from scratch.
-
-    Scanning more slots than necessary is not an error: a task that is scheduled after the update was reconciled may no longer
-    need to be replaced.
-    """
-    return not before.sweep and (row.sweep or row.cursor < before.cursor)
 
 
 def _changed_keys(past: View, present: View, changes: Changes) -> tuple[dict[str, None], dict[str, None]]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from stackd.engine.orchestrate import lifecycle
 from stackd.engine.slots import reaper
-from stackd.engine.update import rollout, rollout_messages, update_pass, updater
+from stackd.engine.update import rollout, rollout_messages, turns, updater
 from stackd.manager.core.cluster_time import SLOWEST
 from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.branches import BranchCoverage
@@ -48,7 +48,7 @@ MANY_NODES = 50
 as the others.
 """
 
-INSTRUMENTED_MODULES = (updater, update_pass, rollout, rollout_messages, lifecycle, reaper)
+INSTRUMENTED_MODULES = (updater, turns, rollout, rollout_messages, lifecycle, reaper)
 """The orchestration modules in which simulation runs must take every branch."""
 
 branches = BranchCoverage()

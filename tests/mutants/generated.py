@@ -30,7 +30,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 SERVICES = (
     "update/updater.py",
-    "update/update_pass.py",
+    "update/turns.py",
+    "update/rule.py",
     "update/rollout.py",
     "orchestrate/lifecycle.py",
     "slots/restart_attempts.py",

@@ -34,7 +34,7 @@ MUTANTS = (
     ),
     Mutant(
         3,
-        Bug("a replica without a node blocks the update", "stackd.engine.update.update_slots:_is_stranded", _returns(False)),
+        Bug("a replica without a node blocks the update", "stackd.engine.update.replicas:_lacks_node", _returns(False)),
         "one-per-node",
         ("drain",),
     ),

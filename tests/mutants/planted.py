@@ -142,7 +142,7 @@ def _no_wakeups(original: Any) -> Any:
 
 
 BUGS = (
-    Bug("updates exceed their parallelism by one", "stackd.engine.update.update_pass:update_config_of", _one_more_in_parallel),
+    Bug("updates exceed their parallelism by one", "stackd.engine.update.rule:update_config_of", _one_more_in_parallel),
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _ignores_drains),
@@ -185,7 +185,7 @@ BUGS = (
     ),
     Bug(
         "prepared tasks never release their resources",
-        "stackd.engine.update.update_pass:UpdatePass._preempt_prepared",
+        "stackd.engine.update.turns:Turns._preempt_prepared",
         _returns_empty,
         found_by=("tests/unit/engine/test_stalled_updates.py",),
     ),

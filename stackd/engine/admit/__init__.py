@@ -177,7 +177,6 @@ from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.tag_lookups import ReportTagLookups
 from stackd.engine.update.canary import restart_observations
-from stackd.engine.update.rollout import reset_progress_deadlines
 
 __all__ = ["admit"]
 
@@ -437,7 +436,6 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     """
     dirty.mark_all(draft)
     reset_node_states(draft)
-    reset_progress_deadlines(draft)
     restart_deadlines(draft)
     restart_observations(draft)
     stop_attached(draft, dirty)

@@ -13,6 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
 from stackd.engine.schedule.node_info import shared_listeners
+from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
 from stackd.engine.slots.task_moves import is_move_replacement
@@ -191,11 +192,11 @@ def _slots_taken_down(old: View, new: View, service: Service) -> int:
 
 
 def _was_replaced(old: View, new: View, task: Task) -> bool:
-    """Return True if a state transition stopped a running task that was no canary, and was not being evicted from its node."""
+    """Return True if a state transition stopped a ready task that was no canary, and was not being evicted from its node."""
     before = old.tasks.get(task.id)
     if before is None or task.is_canary or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
-    return not task_eviction_reason(new, task) and new.status_of(task.id).state is TaskState.RUNNING
+    return not task_eviction_reason(new, task) and is_ready(new, task)
 
 
 def _slots_in_transition(old: View, view: View, service: Service) -> int:

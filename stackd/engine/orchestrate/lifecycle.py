@@ -23,6 +23,7 @@ import msgspec
 from stackd.base.time import Instant, after
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.readiness import is_ready, takes_over_at
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
@@ -45,7 +46,6 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, Availability, StartGate
 from stackd.engine.update.containment import for_successor
-from stackd.engine.update.probation import probation_end
 from stackd.spec.stack import ServiceMode
 
 
@@ -59,7 +59,7 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
     _leave_failed_pulls(slots, slot)
     _restart_ended(slots, slot)
     if slots.service.settings.mode is ServiceMode.REPLICATED and len(slot.live) == 1:
-        _finish_moves(slots, slot)  # the loss of the old task ends its replacement's probation
+        _finish_moves(slots, slot)  # the loss of the old task ends the move
     if slots.service.one_off is None or not slots.service.one_off.awaits_client:
         _start_due(slots, slot)
 
@@ -90,10 +90,9 @@ def _withdraw_cut_off(slots: SlotSet, slot: Slot) -> None:
 def _finish_moves(slots: SlotSet, slot: Slot) -> None:
     draft = slots.draft
     for replacement in [task for task in slot.live if is_move_replacement(task)]:
-        on_probation_until = probation_end(draft, slots.service, slot, replacement)
-        draft.wake(on_probation_until, slots.service.id)
-        runs = draft.status_of(replacement.id).state is TaskState.RUNNING and not on_probation_until
         left = next((task for task in slot.live if task.id == replacement.replaces), None)
+        draft.wake(due := takes_over_at(draft, slots.service, slot, replacement), slots.service.id)
+        runs = is_ready(draft, replacement) and (left is None or due <= draft.now)
         if left is not None and runs:
             slots.stop(left, "the replacement task is running")
         elif left is not None and 0 < replacement.overlap_until <= draft.now:

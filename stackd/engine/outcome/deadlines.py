@@ -1,6 +1,7 @@
-"""The progress deadline of a service that hasn't converged, wherever no rolling update enforces it (design/039).
+"""The progress deadline: how long a service that hasn't converged may go without progress (design/039, design/062).
 
-Progress isn't recorded as it happens. When the deadline is due, the tasks show whether there was any, and it is moved.
+A service has one deadline at a time. It counts from `Rollout.progress_at` during an update, and is kept in the outcome
+otherwise. Waits aren't recorded as they happen. When the deadline is due, the tasks show whether any is excused, and it moves.
 """
 
 from __future__ import annotations
@@ -11,22 +12,25 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
+from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, takes_over_at
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
-from stackd.engine.slots.slots import begins_eviction, slots_of, spec_of
+from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
-from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.task_waits import has_excused_wait
+from stackd.engine.state.status import NodeStatus, TaskStatus
+from stackd.engine.state.task_state import TaskState, has_process, is_terminal
+from stackd.engine.state.task_waits import EXCUSED, has_data_error, has_excused_wait
 from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
-from stackd.engine.update.rollout import describe_blocking_task
+from stackd.engine.update.canary import fail_canary
+from stackd.engine.update.rollout import act_on_failure, describe_blocking_task, put_rollout
 from stackd.spec.stack import FailureAction, RestartCondition
 
 RECOVERY_TIME = Duration(MINUTE)
@@ -38,37 +42,94 @@ def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited:
     changes, so that a crash loop doesn't alternate between two outcomes.
     """
     allowed, deadline = _allowed_time(view, service), before.deadline
-    if (
-        not allowed
-        or has_excused_wait(view, service)
-        or any(row is not None and _may_still_finish(view, row) for row in awaited)
-    ):
+    is_excused = has_excused_wait(view, service) or any(row is not None and _may_still_finish(view, row) for row in awaited)
+    if not allowed or is_excused:
         return Deadline()
     if deadline.is_missed:
         return deadline
+    if active_rollout(view, service) is not None:
+        return Deadline()  # `enforce_deadline` has it
     at = deadline.at or after(view.now, deadline.left_ns or allowed)
     if service.iteration and view.ledger.running.count(service.id):
         return Deadline(left_ns=Duration(max(at - view.now, 1)), is_extended=deadline.is_extended)
     is_only_settling = not awaited and not view.ledger.underway.count(service.id)
     if at > view.now or is_only_settling:
         return Deadline(at=at, is_extended=deadline.is_extended)
-    at = max((after(one, allowed) for one in _progress_times(view, service, before.since)), default=at)
-    return Deadline(at=at) if at > view.now else Deadline(is_missed=True)
+    at = _deadline_after(view, service, max((before.since, *_progress_times(view, service, before.since))))
+    return Deadline(at=min(at, after(view.now, allowed))) if at > view.now else Deadline(is_missed=True)
+
+
+def enforce_deadline(draft: Draft, service: Service) -> bool:
+    """Take the failure action of an update that has missed its deadline, and return True then.
+
+    An update that goes on regardless, or whose task waits for its data, only fails its deployment.
+    """
+    rollout, due = active_rollout(draft, service), _update_deadline(draft, service)
+    draft.wake(due, service.id)
+    if rollout is None or not 0 < due <= draft.now:
+        return False
+    rollout, config = put_rollout(draft, rollout, progress_at=draft.now), update_config_of(service, rollout)
+    if has_excused_wait(draft, service):
+        return False
+    detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"
+    if unfinished_canary(draft, service) is not None:
+        fail_canary(draft, service, rollout, f"its canary did not start within {detail}")
+        return True
+    draft.event("rollout.stalled", service.name, cause := f"no task was replaced for {detail}", stack=service.stack)
+    if config.failure_action is not FailureAction.CONTINUE and not has_data_error(draft, service):
+        act_on_failure(draft, service, rollout, config.failure_action, cause)
+    elif (outcome := draft.outcomes.get(service.id)) is not None and not outcome.deadline.is_missed:
+        draft.put(replace(outcome, cause=describe_missed_deadline(draft, service), deadline=Deadline(is_missed=True)))
+    return True
+
+
+def watch_deadline(draft: Draft, service: Service) -> None:
+    """Set the timer for an update's deadline, which starts again if the scheduler has just ended an excused wait."""
+    if (rollout := active_rollout(draft, service)) is None:
+        return
+    before = filter(None, (draft.former(TaskStatus, task.id) for task in draft.transitioning_tasks(service.id)))
+    if any(one.reason in EXCUSED and draft.status_of(one.id).state is TaskState.ASSIGNED for one in before):
+        put_rollout(draft, rollout, progress_at=draft.now)
+    draft.wake(_update_deadline(draft, service), service.id)
+
+
+def _update_deadline(view: View, service: Service) -> Instant:
+    """Return the deadline of a service's update, or 0 if it has none, or is only watching its canary or its last tasks."""
+    rollout = active_rollout(view, service)
+    if rollout is None or rollout.monitor_until or not _allowed_time(view, service):
+        return Instant(0)
+    if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
+        return Instant(0)
+    return _deadline_after(view, service, max((rollout.progress_at or rollout.started_at, *rollout.not_before)))
+
+
+def _deadline_after(view: View, service: Service, progress_at: Instant) -> Instant:
+    """Return the deadline that follows the last progress. It leaves out the times that the stack file grants: the
+    `stop_grace_period` of a task as far as it is used and, in an update, the monitor period of one that was ready in time.
+    """
+    allowed, start = _allowed_time(view, service), progress_at
+    if after(start, allowed) > view.now:
+        return after(start, allowed)
+    slots = slots_of(view, service).values()
+    for task in (task for slot in slots for task in slot.tasks if not is_live(task) and task.spec in view.specs):
+        status, granted = view.status_of(task.id), after(progress_at, spec_of(view, task.spec).container.stop_grace_ns)
+        if has_process(status.state) and not is_lost(view, task):
+            start = max(start, granted)
+        elif status.state is TaskState.SHUTDOWN and (status.started_at or status.running_at):
+            start = max(start, min(granted, status.at))
+    due = after(start, allowed)
+    for slot in slots if active_rollout(view, service) is not None else ():
+        for task in slot.live:
+            if task.spec == service.spec and is_ready(view, task) and ready_at(view, task) <= due:
+                start = max(start, stable_at(view, service, slot, task), takes_over_at(view, service, slot, task))
+    return after(start, allowed)
 
 
 def _allowed_time(view: View, service: Service) -> Duration:
-    """Return how long a service may go without progress, or 0 if there is no limit or its rolling update enforces it."""
+    """Return how long a service may go without progress, or 0 if there is no limit."""
     rollout = active_rollout(view, service)
-    config = update_config_of(service.submitted, rollout)
-    if not config.progress_deadline_ns:
-        return Duration(0)
-    allowed = config.progress_deadline_ns + start_period(spec_of(view, service.spec))
-    if rollout is None:
-        return Duration(allowed)
-    is_observed = rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING)
-    if is_observed or config.failure_action is not FailureAction.CONTINUE:
-        return Duration(0)
-    return Duration(allowed + config.delay_ns + config.monitor_ns)
+    limit = update_config_of(service if rollout else service.submitted, rollout).progress_deadline_ns
+    return Duration(limit and limit + start_period(spec_of(view, service.spec)))
 
 
 def _may_still_finish(view: View, awaited: Service) -> bool:
@@ -106,6 +167,8 @@ def describe_missed_deadline(view: View, service: Service) -> Cause:
 
 def restart_deadlines(draft: Draft) -> None:
     """Give every running deadline its full time again, because nothing could progress while there was no leader."""
+    for rollout in [one for one in draft.rollouts.values() if one.state in ACTIVE and not one.monitor_until]:
+        draft.put(replace(rollout, progress_at=draft.now))
     for outcome in [one for state in UNFINISHED for one in draft.outcomes_in(state) if one.deadline.at]:
         draft.put(replace(outcome, deadline=Deadline()))
 
@@ -118,7 +181,8 @@ def extend_deadlines(draft: Draft) -> None:
     if draft.level < OUTCOMES_LEVEL:
         return
     nodes = [node for node in map(NodeId, draft.changed(Node) | draft.changed(NodeStatus)) if begins_eviction(draft, node)]
-    tasks = (task for node in nodes for task in draft.tasks_of_node(node) if not is_terminal(draft.status_of(task.id).state))
+    statuses = ((task, draft.former(TaskStatus, task.id)) for node in nodes for task in draft.tasks_of_node(node))
+    tasks = (task for task, before in statuses if before and not is_terminal(before.state))  # a removal has orphaned them since
     for service_id in sorted({task.service_id for task in tasks}):
         rollout, outcome = draft.rollouts.get(service_id), draft.outcomes.get(service_id)
         if rollout is not None and rollout.state in ACTIVE and rollout.extended_at < rollout.progress_at:

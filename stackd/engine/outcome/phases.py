@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.base.time import Duration
-from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.readiness import monitor_end
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
@@ -45,8 +45,7 @@ def _spans_of(view: View, service: Service, task: Task) -> Iterator[tuple[str, i
         if status.checked_since:
             yield "health", status.checked_since, status.running_at or end
         if status.running_at:
-            monitor = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
-            yield "monitor", status.running_at, min(end, status.running_at + monitor)
+            yield "monitor", status.running_at, min(end, monitor_end(view, service, status.running_at))
 
 
 def _length(spans: Iterable[tuple[int, int]]) -> int:

@@ -11,8 +11,8 @@ from typing import assert_never
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.readiness import healthy_at
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service

@@ -13,14 +13,14 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 from stackd.base.ids import NodeId
-from stackd.base.time import SECOND, Instant
+from stackd.base.time import SECOND
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
+from stackd.engine.slots.readiness import consecutive_failures, ready_at, stable_at
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
@@ -37,15 +37,13 @@ from stackd.engine.slots.slots import (
     node_matches,
     slots_of,
 )
-from stackd.engine.slots.stability import consecutive_failures, stable_at
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
-from stackd.spec.stack import ServiceMode, UpdateConfig
+from stackd.spec.stack import ServiceMode
 
 HEALTHY = "healthy"
 PROGRESSING = "progressing"
@@ -322,7 +320,7 @@ def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) ->
         return None
     if failed := consecutive_failures(view, slot, task):
         return _degraded_by(view, service, failed[-1])
-    watched = service.settings.update.monitor_ns / SECOND
+    watched = (at - ready_at(view, task)) / SECOND
     return _LazyCondition(PROGRESSING, lambda: f"{task_name(service, task)} is running and is monitored for {watched:g} s")
 
 
@@ -343,7 +341,7 @@ def _has_recovered(view: View, slot: Slot, failed: Task) -> bool:
 def _last_failure(view: View, slot: Slot) -> Task | None:
     """Return the slot's most recently ended task if it failed or was rejected, otherwise None."""
     over = [task for task in slot.tasks if is_terminal(view.status_of(task.id).state)]
-    bad = over and view.status_of(over[-1].id).state in (TaskState.FAILED, TaskState.REJECTED)
+    bad = over and view.status_of(over[-1].id).has_failed
     return over[-1] if bad else None
 
 
@@ -357,7 +355,7 @@ def explain_task(view: View, task: Task) -> str:
     if not is_live(task):
         return "asked to stop" + (", but its node is unreachable" if is_lost(view, task) else "")
     if status.state is TaskState.RUNNING:
-        return "running"
+        return "running, but its health check fails" if status.failed_check else "running"
     if status.state < TaskState.ASSIGNED:
         return status.error or "waiting for a node"
     if is_lost(view, task):
@@ -365,24 +363,6 @@ def explain_task(view: View, task: Task) -> str:
     if status.state is TaskState.READY and task.desired is TaskState.READY:
         return _explain_hold(view, task)
     return status.error or status.message or status.state.word
-
-
-def explain_rollout_delay(rollout: Rollout, config: UpdateConfig, now: Instant) -> str:
-    """Describe the monitor period or update delay that a rollout is waiting for, or return ""."""
-    if rollout.monitor_until > now:
-        return f"monitoring the new tasks until {_format_time(rollout.monitor_until)} (monitor)"
-    if rollout.awaits_proof and rollout.proven_at > now:
-        return f"monitoring the first batch until {_format_time(rollout.proven_at)} (monitor)"
-    delays = [at for at in rollout.not_before if at > now]
-    left = rollout.total - rollout.done
-    if config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left):
-        return f"continuing at {_format_time(min(delays))} (delay)"
-    return ""
-
-
-def _format_time(at: Instant) -> str:
-    """Format a time of day in UTC, rounded up to the second."""
-    return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
 
 
 def _explain_hold(view: View, task: Task) -> str:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from stackd.base.time import Duration, Instant, after
+from stackd.base.time import Duration
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_state import EarlyCheck
+from stackd.engine.state.model import Task
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
@@ -21,22 +20,7 @@ def is_checked(view: View, task: Task) -> bool:
     return bool(view.status_of(task.id).check_interval_ns) or has_health_check(spec_of(view, task.spec))
 
 
-def skips_monitor(view: View, task: Task) -> bool:
-    """Return True if a running task is trusted before its `monitor` period has passed. A check that the stack file didn't ask
-    for earns that only for a proven version.
-    """
-    return is_checked(view, task) if task.early_check is EarlyCheck.RUN else has_health_check(spec_of(view, task.spec))
-
-
 def start_period(spec: TaskSpec) -> Duration:
     """Return the time that a spec's health check allows for starting."""
     check = spec.container.healthcheck
     return Duration(0) if check is None or check.test[:1] == ("NONE",) else check.start_period_ns
-
-
-def healthy_at(view: View, service: Service, task: Task) -> Instant:
-    """Return the time from which a task that has run counts as healthy for `depends_on`: at once if it `skips_monitor`, and
-    otherwise after the `update_config.monitor` period.
-    """
-    running_at = view.status_of(task.id).running_at
-    return running_at if skips_monitor(view, task) else after(running_at, service.settings.update.monitor_ns)

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from stackd.base.time import Instant
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
-from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
 from stackd.engine.slots.job_runs import runs_of
+from stackd.engine.slots.readiness import healthy_at
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft

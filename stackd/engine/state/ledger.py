@@ -5,7 +5,7 @@ that amount is released later. A task holds its reservation from assignment unti
 desired state (semantics 13).
 
 `by_load` orders the schedulable nodes by their number of tasks that should run, which is the order in which the scheduler
-considers them. `by_id` has all nodes, in the order in which a global service is updated.
+considers them.
 
 The ledger also tracks the IP addresses in use. An address is free if no task or service references it, so addresses cannot
 leak.
@@ -170,7 +170,6 @@ class Ledger:
         """Nodes whose task count has changed since the list of nodes by load was last sorted, each with the count under which
         it is still listed.
         """
-        self.by_id = SortedKeys()
 
     def fork(self) -> Ledger:
         other = Ledger()
@@ -180,7 +179,6 @@ class Ledger:
         other.running = self.running.fork()
         other.run_outcomes = self.run_outcomes.fork()
         other._by_load = self.by_load.fork()
-        other.by_id = self.by_id.fork()
         other._members = self._members.fork()
         other._accounts = self._accounts.copy()
         other._usage = self._usage.copy()
@@ -237,12 +235,8 @@ class Ledger:
             if new:
                 count(new, 1)  # type: ignore[operator]
 
-    def list_node(self, node_id: NodeId, *, exists: bool, is_open: bool) -> None:
-        """Add a node to, or remove it from, the list of all nodes and the list of schedulable nodes."""
-        if exists:
-            self.by_id.add(0, node_id)
-        else:
-            self.by_id.discard(0, node_id)
+    def list_node(self, node_id: NodeId, *, is_open: bool) -> None:
+        """Add a node to, or remove it from, the list of schedulable nodes."""
         load = self.usage(node_id).live
         if is_open:
             self.by_load.add(load, node_id)

@@ -147,8 +147,7 @@ class Rollout(Record, tag="rollout"):
     - `monitor_until`: the end of the monitor period, set once all slots are done.
     - `cause`: the failure that paused the rollout or rolled it back.
     - `progress_at`: the time at which a slot last finished.
-    - `cursor`, `last_slot`: the first slot that still waits, and the highest slot number.
-    - `sweep`: the cursor does not identify the next slot, so all slots must be scanned.
+    - `cursor`, `last_slot`, `sweep`, `awaits_proof`: unused. Managers of version 1.1 read them, and fields are positional.
     """
 
     service_id: ServiceId
@@ -172,7 +171,7 @@ class Rollout(Record, tag="rollout"):
     sweep: bool = True
     canary: Annotated[Canary | None, since(6)] = None
     proven_at: Annotated[Instant, since(7)] = Instant(0)
-    """The end of the first batch's monitor period, from which tasks get early checks, or 0 (`update.early_checks`)."""
+    """The time at which the first batch has proven the version, or 0 (`slots.readiness`)."""
     awaits_proof: Annotated[bool, since(7)] = False
     extended_at: Annotated[Instant, since(7)] = Instant(0)
     """The last time at which the loss of a node restarted the progress deadline (`outcome.deadlines`)."""

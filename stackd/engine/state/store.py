@@ -177,7 +177,7 @@ class Tables(View):
 
     def _list(self, node_id: NodeId) -> None:
         node = self.nodes.get(node_id)
-        self._ledger.list_node(node_id, exists=node is not None, is_open=is_schedulable(node, self.node_statuses.get(node_id)))
+        self._ledger.list_node(node_id, is_open=is_schedulable(node, self.node_statuses.get(node_id)))
 
     def flush_indexes(self, max_pending: int = 0) -> None:
         """Apply the deferred updates of the indexes and resource usage totals if more than `max_pending` rows have changed."""

@@ -135,14 +135,6 @@ class SortedKeys:
         for block in self._blocks:
             yield from block
 
-    def since(self, first: Position) -> Iterator[Position]:
-        """Yield the elements that are greater than or equal to `first`."""
-        at = self._block_of(first)
-        for block in self._blocks[at : at + 1]:
-            yield from block[bisect_left(block, first) :]
-        for block in self._blocks[at + 1 :]:
-            yield from block
-
     def add(self, number: int, key: str) -> None:
         """Insert `key` with the given number, unless it is already present."""
         one, at = (number, key), self._block_of((number, key))

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import chain
 
 from stackd.base.ids import TaskId
 from stackd.engine.state.dirty import GLOBAL_MODES
+from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 
 VOLUME_UNDECIDED = "schedule.volume_undecided"
@@ -25,7 +28,17 @@ EXCUSED = (DAEMON_SILENT, VOLUME_UNDECIDED, VOLUME_UNCHECKED, NODE_AWAITED)
 
 
 def has_excused_wait(view: View, service: Service) -> bool:
-    """Return True if a task of the service waits for its data or for a node, which says nothing about the release."""
+    """Return True if a task of the service waits for one of the EXCUSED reasons, and not because of an error."""
+    return any(reason in EXCUSED for reason in _reasons(view, service)) and not has_data_error(view, service)
+
+
+def has_data_error(view: View, service: Service) -> bool:
+    """Return True if a task of the service waits for a volume that should be restored, but can't be."""
+    row = view.specs.get(service.spec) if VOLUME_UNDECIDED in _reasons(view, service) else None
+    return row is not None and any(is_missing(view, name) for name in persistent_volumes(row.spec))
+
+
+def _reasons(view: View, service: Service) -> Iterator[str]:
     replacing = (task.id for task in view.transitioning_tasks(service.id))  # a global task has its node from the start
     keys = chain(view.keys(Task, f"unplaced:{service.id}"), replacing if service.settings.mode in GLOBAL_MODES else ())
-    return any(view.status_of(TaskId(key)).reason in EXCUSED for key in keys)
+    return (view.status_of(TaskId(key)).reason for key in keys)

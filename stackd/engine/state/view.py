@@ -229,11 +229,6 @@ class View:
         """Return the cluster's certificate authority, or None if this is a standalone node."""
         return self.authorities.get("default")
 
-    def nodes_from(self, first: NodeId) -> Iterator[Node]:
-        """Yield the nodes in ID order, starting at `first`."""
-        rows = (self.nodes.get(key) for _, key in self.ledger.by_id.since((0, first)))
-        return (node for node in rows if node is not None)
-
     def tasks_of_service(self, service: ServiceId) -> list[Task]:
         """Return all stored tasks of a service in any state, in no particular order."""
         return self._tasks(f"service:{service}")
@@ -267,10 +262,6 @@ class View:
         blocks = {slot_block(service, number, node) for number, node in slots}
         tasks = [task for block in sorted(blocks) for task in self._tasks(block)]
         return [task for task in tasks if (task.slot, "" if task.slot else task.node_id) in slots]
-
-    def tasks_in_block(self, service: ServiceId, block: int) -> list[Task]:
-        """Return all stored tasks of a service in the `block`-th group of SLOTS_PER_BLOCK consecutive replica slots."""
-        return self._tasks(slot_block(service, block * SLOTS_PER_BLOCK or 1, NodeId("")))
 
     def transitioning_tasks(self, service: ServiceId) -> list[Task]:
         """Return the service's tasks that are replacing another task or waiting to start, and its live canary tasks."""

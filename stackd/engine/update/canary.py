@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.base.time import SECOND, after
+from stackd.base.time import after
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
@@ -27,9 +27,7 @@ from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import (
     act_on_failure,
-    describe_blocking_task,
-    describe_ended_task,
-    progress_deadline,
+    describe_failure,
     put_rollout,
     start_rollout,
 )
@@ -72,17 +70,20 @@ def check_canary(draft: Draft, service: Service) -> bool:
     if rollout is None or generation is None:
         return False
     ended = [task for task in canary_tasks(draft, service) if is_terminal(draft.status_of(task.id).state)]
-    if failed := [task for task in ended if draft.status_of(task.id).state in SELF_TERMINATED]:
-        fail_canary(draft, service, rollout, f"its canary {describe_ended_task(draft, service, failed[0])}", failed[0])
+    if failed := [task for task in canary_tasks(draft, service) if _fails_canary(draft, task)]:
+        fail_canary(draft, service, rollout, f"its canary {describe_failure(draft, service, failed[0])}", failed[0])
         return True
     for task in ended:
         _slots(draft, service, task).remove(task, "its node has stopped the task")
-    if 0 < progress_deadline(draft, rollout, service.settings.update) <= draft.now:
-        seconds = service.settings.update.progress_deadline_ns / SECOND
-        cause = f"its canary did not start within {seconds:g} s: {describe_blocking_task(draft, service)}"
-        fail_canary(draft, service, rollout, cause)
-        return True
     return False
+
+
+def _fails_canary(view: View, task: Task) -> bool:
+    """Return True if a task has ended by itself or turned unhealthy. For a canary, that counts however long it has run."""
+    status = view.status_of(task.id)
+    if status.state is TaskState.RUNNING:
+        return bool(status.failed_check)
+    return status.state in SELF_TERMINATED and not status.is_interrupted
 
 
 def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
@@ -105,10 +106,8 @@ def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
     all_run = bool(tasks) and all(is_running(draft, task) for task in tasks)
     if all_run and canary.phase is CanaryPhase.STARTING:
         put_canary(draft, rollout, phase=CanaryPhase.OBSERVING, until=after(draft.now, settings.time_ns))
-    elif not all_run:
-        if canary.phase is not CanaryPhase.STARTING:
-            rollout = put_rollout(draft, rollout, canary=Canary(), progress_at=draft.now)
-        draft.wake(progress_deadline(draft, rollout, service.settings.update), service.id)
+    elif not all_run and canary.phase is not CanaryPhase.STARTING:
+        put_rollout(draft, rollout, canary=Canary(), progress_at=draft.now)
 
 
 def _free_slots(slots: SlotSet) -> list[Slot]:

@@ -5,6 +5,7 @@ Restarts, drains and scaling create tasks outside the updater's limits. These fu
 
 from __future__ import annotations
 
+from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
@@ -13,10 +14,9 @@ from stackd.engine.slots.task_moves import drains_start_first
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
-from stackd.engine.update.versions import earlier_version, has_lasted, has_worked
+from stackd.engine.update.versions import earlier_version, has_worked
 from stackd.spec.stack import FailureAction
 
 
@@ -32,7 +32,8 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
         return own
     if rollout.state is not RolloutState.UPDATING or version.is_unproven:
         return slots
-    may_fail = slots.service.settings.update.failure_action is not FailureAction.CONTINUE and _is_untried(rollout)
+    is_first_batch = rollout.done <= len(rollout.failed) + len(rollout.not_before)  # it lasts until its delay has passed
+    may_fail = is_first_batch and slots.service.settings.update.failure_action is not FailureAction.CONTINUE
     if is_moving:
         return own if may_fail or drains_start_first(own) else slots
     return own if may_fail and _is_on_trial_elsewhere(slots, task) else slots
@@ -61,7 +62,7 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
         is_earlier = earlier_version(slots.service, task) is not None
         if is_earlier and status.running_at and not may_restart(view, task):
             return slots
-        has_run = status.running_at if is_earlier else task.spec == slots.service.spec and has_lasted(view, slots.service, task)
+        has_run = status.running_at if is_earlier else task.spec == slots.service.spec and was_stable(view, slots.service, task)
         if has_run and status.state not in SELF_TERMINATED:
             return for_successor(slots, task, is_moving=True)
     if rollout.state is not RolloutState.PAUSED:
@@ -92,8 +93,3 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
     has_started = any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
     return has_started and bool(persistent_volumes(slots.wanted.spec))
-
-
-def _is_untried(rollout: Rollout) -> bool:
-    """Return True while the update may still fail on its first replicas. Each counts as done before its delay has passed."""
-    return rollout.done <= len(rollout.failed) + len(rollout.not_before)

@@ -8,21 +8,20 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.base.time import SECOND, Duration, Instant, after
-from stackd.engine.slots.health_checks import has_health_check, is_checked
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.slots.health_checks import has_health_check
+from stackd.engine.slots.readiness import is_proven
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service, Task
+from stackd.engine.state.model import Task
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.persistent_volumes import persistent_volumes, writable_mounts
-from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import EarlyCheck, TaskState
-from stackd.engine.state.values import ACTIVE, RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
-from stackd.engine.update.versions import earlier_version
-from stackd.spec.stack import Healthcheck, TaskSpec, UpdateConfig
+from stackd.spec.stack import Healthcheck, TaskSpec
 
 DEFAULT_INTERVAL = Duration(30 * SECOND)
 
@@ -39,32 +38,11 @@ def grant_early_checks(draft: Draft) -> None:
         others = [other for other in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if other.id != task.id]
         if service is None or draft.status_of(task.id).state >= TaskState.STARTING or _may_set_up_data(draft, task, others):
             continue
-        if _is_proven(draft, service, task):
+        rollout = active_rollout(draft, service)
+        if is_proven(draft, service, task) and not (rollout and rollout.failed):
             draft.put(replace(task, early_check=EarlyCheck.RUN))
         elif not any(map(is_live, others)):  # an old task that still serves is the safer backend
             draft.put(replace(task, early_check=EarlyCheck.SERVE))
-
-
-def with_proof(view: View, rollout: Rollout, config: UpdateConfig, task: Task) -> Rollout:
-    """Return the rollout with the monitor period of a finished task, if that belongs to its first batch.
-
-    A rollback doesn't wait.
-    """
-    is_first = rollout.done < config.parallelism and task.rollout == rollout.generation and not rollout.failed
-    if not is_first or not _is_eligible(view, task) or view.status_of(task.id).state is not TaskState.RUNNING:
-        return rollout
-    is_update = rollout.state is RolloutState.UPDATING
-    proven_at = after(view.status_of(task.id).running_at, config.monitor_ns if is_update else 0)
-    awaits_proof = is_update and is_checked(view, task)
-    return replace(rollout, proven_at=max(rollout.proven_at, proven_at), awaits_proof=awaits_proof)
-
-
-def batch_size(draft: Draft, rollout: Rollout, parallelism: int, moving: int) -> int:
-    """Return how many replicas an update may have in transition: no further ones until its first batch is proven."""
-    if not rollout.awaits_proof:
-        return parallelism
-    draft.wake(rollout.proven_at, rollout.service_id)
-    return 0 if rollout.proven_at > draft.now or (moving and rollout.done < parallelism) else parallelism
 
 
 def expected_check_interval(spec: TaskSpec, of_image: Duration) -> Duration:
@@ -99,18 +77,6 @@ def _is_eligible(view: View, task: Task) -> bool:
         return False
     check = row.spec.container.healthcheck
     return check is None or not (check.start_interval_ns or 0 < check.interval_ns <= SHORT_INTERVAL)
-
-
-def _is_proven(view: View, service: Service, task: Task) -> bool:
-    if task.spec != service.spec:
-        version = earlier_version(service, task)
-        return version is not None and not version.is_unproven
-    rollout, outcome = view.rollouts.get(service.id), view.outcomes.get(service.id)
-    if rollout is not None and rollout.state in ACTIVE:
-        return rollout.target == task.spec and not rollout.failed and 0 < rollout.proven_at <= view.now
-    return service.has_worked or (
-        outcome is not None and outcome.has_converged and outcome.spec_version == service.spec_version
-    )
 
 
 def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:

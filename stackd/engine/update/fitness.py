@@ -5,12 +5,11 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable
 
+from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, stable_at
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
-from stackd.engine.slots.stability import consecutive_failures, stable_at
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.update.versions import earlier_version
 
 
 class Fitness(enum.IntEnum):
@@ -18,7 +17,7 @@ class Fitness(enum.IntEnum):
     BROKEN = enum.auto()
     """Not running, and there is no reason to expect that it will."""
     DOUBTFUL = enum.auto()
-    """Starting with a version that has worked, or running only briefly so far after a failure or with an unproven version."""
+    """Starting with a proven version, unhealthy, or not stable yet after a failure or with an unproven version."""
     SERVING = enum.auto()
 
 
@@ -34,11 +33,9 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
         return Fitness.UNPLACEABLE
     if is_terminal(state) or slot.is_held(task):
         return Fitness.BROKEN
-    version = earlier_version(service, task)
-    is_proven = service.has_worked if task.spec == service.spec else version is not None and not version.is_unproven
-    is_trusted = is_proven and not consecutive_failures(draft, slot, task)
-    if state is not TaskState.RUNNING:
-        return Fitness.DOUBTFUL if is_trusted else Fitness.BROKEN
+    is_trusted = is_proven(draft, service, task) and not consecutive_failures(draft, slot, task)
+    if not is_ready(draft, task):
+        return Fitness.DOUBTFUL if is_trusted or state is TaskState.RUNNING else Fitness.BROKEN
     if is_trusted or (stable := stable_at(draft, service, slot, task)) <= draft.now:
         return Fitness.SERVING
     draft.wake(stable, service.id)

@@ -1,5 +1,4 @@
-"""The state of a rolling update: starting it, counting failures, the progress deadline, pause and rollback (semantics 8.3,
-8.5).
+"""The state of a rolling update: starting it, counting failures, pause and rollback (semantics 8.3, 8.5).
 
 `updater` replaces the tasks, and this module maintains the Rollout record. Every state change has a message and emits an event.
 """
@@ -11,24 +10,21 @@ from typing import Any, assert_never
 import msgspec
 
 from stackd.base.ids import SpecDigest
-from stackd.base.time import SECOND, Instant, after
 from stackd.engine.slots.health import explain_task
-from stackd.engine.slots.health_checks import start_period
-from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.readiness import has_converged, has_failed, is_ready
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
-from stackd.engine.state.canary import Canary, CanaryPhase
+from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
+from stackd.engine.state.canary import Canary
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.task_waits import has_excused_wait
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import present_version, with_history
-from stackd.spec.stack import FailureAction, ServiceSettings, UpdateConfig, UpdateOrder
+from stackd.spec.stack import FailureAction, ServiceSettings
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
@@ -84,37 +80,40 @@ def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Roll
     """
     rollout = draft.rollouts.get(service.id)
     current = rollout is not None and rollout.spec_version == service.spec_version
-    if rollout is not None and current and (rollout.state in ACTIVE or rollout.state in PAUSED):
+    if rollout is not None and current and rollout.state in PAUSED:
+        return rollout
+    if rollout is not None and current and rollout.state in ACTIVE:
         return put_rollout(draft, rollout, total=rollout.total or todo + moving)
     if todo:
         return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=todo + moving)
     if rollout is not None and not current and rollout.completed_at == 0:
-        return put_rollout(
-            draft,
-            rollout,
-            state=RolloutState.COMPLETED,
-            completed_at=draft.now,
-            message="superseded by a change that replaces no tasks",
-        )
+        message = "superseded by a change that replaces no tasks"
+        put_rollout(draft, rollout, state=RolloutState.COMPLETED, completed_at=draft.now, message=message)
     return None
 
 
-def count_failures(slots: SlotSet) -> None:
-    """Count the failed tasks of the active rollout (semantics 8.3).
+def watch_first_tasks(slots: SlotSet) -> None:
+    """Start a rollout for a release that had no task to replace, as after a stop, so that its failure action applies."""
+    draft, service, previous = slots.draft, slots.service, slots.service.previous
+    rollout, total = draft.rollouts.get(service.id), sum(bool(slot.live) for slot in slots)
+    is_release = previous is not None and not previous.is_unproven and previous.spec != service.spec and not service.iteration
+    is_tried = service.has_worked or has_converged(draft, service) or (rollout and rollout.spec_version == service.spec_version)
+    if total and is_release and not is_tried:
+        start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
+    elif (resumed := active_rollout(draft, service)) is not None:
+        put_rollout(draft, resumed, total=resumed.total or total)
 
-    Apply the failure action if the failure ratio is exceeded or the progress deadline has expired.
-    """
+
+def count_failures(slots: SlotSet) -> None:
+    """Count each replica's first failure in the active rollout, and take the failure action if there are too many."""
     draft, service = slots.draft, slots.service
     rollout = active_rollout(draft, service)
     if rollout is None:
         return
     config = update_config_of(service, rollout)
-    failed = [
-        task
-        for slot in slots.in_scope()
-        if slot.key not in rollout.failed_slots
-        for task in [task for task in slot.tasks if _counts_as_failure(draft, rollout, config, task)][:1]
-    ]
+    uncounted = (task for slot in slots.in_scope() if slot.key not in rollout.failed_slots for task in slot.live)
+    found = (task for task in uncounted if slots.wanted.is_up_to_date(task) and has_failed(draft, service, rollout, task))
+    failed = list({slot_key(task): task for task in found}.values())
     if failed:
         rollout = put_rollout(
             draft,
@@ -124,77 +123,26 @@ def count_failures(slots: SlotSet) -> None:
         )
     # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
-        act_on_failure(draft, service, rollout, config.failure_action, describe_ended_task(draft, service, failed[0]))
-    elif 0 < progress_deadline(draft, rollout, config) <= draft.now:
-        if has_excused_wait(draft, service):
-            put_rollout(draft, rollout, progress_at=draft.now)
-        else:
-            _act_on_stall(draft, service, rollout, config)
-
-
-def progress_deadline(view: View, rollout: Rollout, config: UpdateConfig) -> Instant:
-    """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
-    no deadline. The `delay` between batches, the time for which old and new tasks overlap in a start-first update, the time for
-    which a canary runs, the health check's `start_period` and the final `monitor` period do not count.
-    """
-    if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
-        return Instant(0)
-    if not config.progress_deadline_ns or rollout.monitor_until:
-        return Instant(0)
-    began = max(
-        rollout.progress_at or rollout.started_at, *rollout.not_before, rollout.proven_at if rollout.awaits_proof else 0
-    )
-    if config.order is UpdateOrder.START_FIRST:
-        began = after(Instant(began), config.monitor_ns)
-    began = after(Instant(began), start_period(spec_of(view, rollout.target)))
-    return after(Instant(began), config.progress_deadline_ns)
-
-
-def reset_progress_deadlines(draft: Draft) -> None:
-    """Restart the progress deadlines of all active rollouts, because they could not progress while there was no leader."""
-    for rollout in list(draft.rollouts.values()):
-        if rollout.state in ACTIVE and not rollout.monitor_until:
-            draft.put(msgspec.structs.replace(rollout, progress_at=draft.now))
-
-
-def _act_on_stall(draft: Draft, service: Service, rollout: Rollout, config: UpdateConfig) -> None:
-    seconds = config.progress_deadline_ns / SECOND
-    cause = f"no task was replaced for {seconds:g} s: {describe_blocking_task(draft, service)}"
-    draft.event("rollout.stalled", service.name, cause, stack=service.stack)
-    rollout = put_rollout(draft, rollout, progress_at=draft.now)
-    act_on_failure(draft, service, rollout, config.failure_action, cause)
+        act_on_failure(draft, service, rollout, config.failure_action, describe_failure(draft, service, failed[0]))
 
 
 def describe_blocking_task(view: View, service: Service) -> str:
-    """Describe the task that blocks a rollout: one that cannot be scheduled, or else the first that is not running."""
-    slots = slots_of(view, service, {slot_key(task) for task in view.transitioning_tasks(service.id)}).values()
+    """Describe the task that blocks a rollout: one that cannot be scheduled, or else the first that is not ready."""
+    slots = slots_of(view, service).values()
     tasks = [task for slot in slots for task in slot.tasks if is_live(task) and task.spec == service.spec]
     for task in tasks:
-        if is_unplaceable(view, task):
+        if (task.replaces or task.gate or task.is_canary) and is_unplaceable(view, task):
             return f"a node for {task_name(service, task)}: {view.status_of(task.id).error}"
     for task in sorted(tasks, key=lambda task: task.desired is TaskState.READY and task.gate is None):  # prepared ones last
-        if view.status_of(task.id).state is not TaskState.RUNNING:
+        if not is_ready(view, task):
             return f"{task_name(service, task)}: {explain_task(view, task)}"
     return "cause unknown"
 
 
-def _counts_as_failure(view: View, rollout: Rollout, config: UpdateConfig, task: Task) -> bool:
-    """Return True if a task of this rollout ended unexpectedly before running or within the monitor period.
-
-    Unlike in SwarmKit, a task that completed and needs no restart is not a failure.
-    """
-    if task.rollout != rollout.generation or task.desired > TaskState.COMPLETE or task.id in rollout.failed:
-        return False
+def describe_failure(view: View, service: Service, task: Task) -> str:
     status = view.status_of(task.id)
-    if not is_terminal(status.state):
-        return False
-    if status.state is TaskState.COMPLETE and not may_restart(view, task):
-        return False
-    return not status.running_at or status.at - status.running_at <= config.monitor_ns
-
-
-def describe_ended_task(view: View, service: Service, task: Task) -> str:
-    status = view.status_of(task.id)
+    if status.state is TaskState.RUNNING:
+        return f"{task_name(service, task)} is unhealthy: its health check fails"
     return f"{task_name(service, task)} {status.state.word}: {status.error or status.message or 'no reason given'}"
 
 
@@ -227,7 +175,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     if previous is None:
         raise LookupError(f"{service.name} has no previous spec")
     present, rollout = present_version(draft, service), current_rollout(draft, service)
-    has_failed = present.is_unproven and rollout is not None and bool(rollout.cause or rollout.failed)
+    is_rejected = present.is_unproven and rollout is not None and bool(rollout.cause or rollout.failed)
     restored = msgspec.structs.replace(
         service,
         iteration=next_iteration(service, previous.spec, previous.settings),
@@ -236,7 +184,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         spec_version=previous.spec_version,
         allowed=previous.allowed,
         docker_spelling=previous.docker_spelling,
-        previous=present if keep_present and not has_failed else None,
+        previous=present if keep_present and not is_rejected else None,
         version=draft.next_version,
         updated_at=draft.now,
         frozen="",

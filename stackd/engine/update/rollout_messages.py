@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
+from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import describe_verdict
-from stackd.engine.slots.health import explain_rollout_delay
+from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
@@ -11,6 +14,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, RolloutState
+from stackd.engine.state.view import View
 from stackd.engine.update.rollout import describe_blocking_task, put_rollout
 
 _CANARY_MESSAGES = {
@@ -32,9 +36,26 @@ def update_rollout_message(draft: Draft, service: Service) -> None:
     else:
         going += _canary_note(rollout)
     stuck = any(is_live(task) and is_unplaceable(draft, task) for task in draft.transitioning_tasks(service.id))
-    if delays := explain_rollout_delay(rollout, update_config_of(service, rollout), draft.now):
+    if delays := _describe_wait(draft, service, rollout):
         going = f"{going}; {delays}"
     put_rollout(draft, rollout, message=f"{what} waits for {describe_blocking_task(draft, service)}" if stuck else going)
+
+
+def _describe_wait(view: View, service: Service, rollout: Rollout) -> str:
+    """Describe the monitor period or the delay that a rollout is waiting for, or return ""."""
+    config, left = update_config_of(service, rollout), rollout.total - rollout.done
+    new = (task for task in view.transitioning_tasks(service.id) if task.rollout == rollout.generation and task.replaces)
+    first = [monitor_end(view, service, ready_at(view, task)) for task in new if is_ready(view, task) and not rollout.done]
+    if (until := rollout.monitor_until or max(first, default=Instant(0))) > view.now:
+        return f"monitoring the {'first batch' if left > len(first) else 'new tasks'} until {_format_time(until)} (monitor)"
+    delays = [at for at in rollout.not_before if at > view.now]
+    is_delayed = config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left)
+    return f"continuing at {_format_time(min(delays))} (delay)" if is_delayed else ""
+
+
+def _format_time(at: Instant) -> str:
+    """Format a time of day in UTC, rounded up to the second."""
+    return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
 
 
 def describe_completion(rollout: Rollout) -> str:

@@ -1,227 +1,200 @@
-"""The rolling updater (semantics 8). It is level-triggered: each step is derived from the current state of the slots.
+"""One pass of the rolling updater: read all replicas, end the turns that are over, and start new ones (design/062).
 
-Deliberate differences from SwarmKit:
-
-- The new tasks of the next slots are created ahead and held at READY, so image pulls overlap with the rollout.
-- A running old task is stopped only when its replacement is READY. A task that cannot be prepared or placed causes no downtime.
-- Everything that a status report enables happens in the same decision, without polling or pauses.
-- A start-first task is released once its node has accepted it. If it can never fit beside the old task, the scheduler switches
-  its slot to stop-first.
-
-A slot is *in transition* while its new task is released but not yet running, or on probation. At most `parallelism` slots are
-in transition or in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its
-monitor period. A broken image thus affects only `parallelism` tasks.
-
-Replicas that don't serve go first (semantics 8.1), so further broken releases reuse the replicas that the first has cost.
-
-A new spec during an update needs no special handling: tasks that match it count as done.
+A pass depends only on the state and the time. So a new leader, or a new spec during an update, needs no special handling.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import islice
 
 from stackd.base.time import Instant, after
+from stackd.engine.slots import readiness
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, is_live, is_running, is_unplaceable
+from stackd.engine.slots.slots import is_live, is_running, is_unplaceable
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
-from stackd.engine.state.view import View
+from stackd.engine.state.values import PAUSED, RolloutState
 from stackd.engine.update.containment import for_empty_slot
-from stackd.engine.update.early_checks import with_proof
 from stackd.engine.update.fitness import Fitness, fitness_of
-from stackd.engine.update.probation import EARLY_FAILURE_WINDOW, probation_end
+from stackd.engine.update.replicas import Phase, Replica, read_replica, read_replicas
 from stackd.engine.update.rollout import open_rollout, put_rollout
-from stackd.engine.update.update_pass import UpdatePass
-from stackd.engine.update.update_slots import (
-    UpdateSlot,
-    needs_update,
-    upcoming_slots,
-    update_slot_of,
-)
-from stackd.engine.update.versions import has_lasted
-from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
+from stackd.engine.update.rollout_messages import describe_completion
+from stackd.engine.update.rule import allowance_of, may_take_over
+from stackd.engine.update.turns import Turns
+from stackd.spec.stack import REPLICAS_MAX, UpdateOrder
 
 
 def update(slots: SlotSet) -> None:
     """Advance the service's rolling update, if it needs one. Jobs are not updated; they start a new iteration instead."""
-    if slots.service.iteration:
-        return
-    rollout, former = current_rollout(slots.draft, slots.service), slots.draft.former(Rollout, slots.service.id)
-    if rollout is not None and (rollout.sweep if rollout.state in ACTIVE else former is None or former.state in ACTIVE):
-        slots.widen()
-    if not _update(slots):
-        slots.widen()
-        _update(slots)
-
-
-def _update(slots: SlotSet) -> bool:
-    """Advance a service's rolling update, looking only at the replica slots loaded so far. Return False if the caller must load
-    all slots and call again, which is needed to start or finish an update.
-    """
     draft, service = slots.draft, slots.service
-    update_slots, todo = _survey(slots)
-    moving = sum(update_slot.moving for update_slot in update_slots if not update_slot.dirty)
-    if slots.scope is not None and todo and current_rollout(draft, service) is None:
-        return False
-    rollout = open_rollout(draft, service, len(todo), moving)
-    if rollout is None:
-        return True
+    if service.iteration:
+        return
+    if current_rollout(draft, service) or any(one.old or one.phase is Phase.OUTDATED for one in read_replicas(slots)):
+        slots.widen()
+    replicas = [_drop_superseded(slots, one) for one in read_replicas(slots)]
+    outdated = sum(one.phase is Phase.OUTDATED or (one.has_turn and bool(one.old)) for one in replicas)
+    rollout = open_rollout(draft, service, outdated, sum(one.is_switching and not one.old for one in replicas))
+    if rollout is None:  # a change of settings may have ended the update during its last turns
+        for task in [one.new for one in replicas if one.new and may_take_over(slots, one, is_proven=True)]:
+            slots.change(task, replaces="", order=None)
+    elif rollout.state in PAUSED:
+        _withdraw(slots, replicas, rollout.failed)
+        replicas = read_replicas(slots)
+        _end_turns(slots, rollout, replicas, is_proven=True)
+        _restore_replicas(slots, rollout, replicas)
+    else:
+        _advance(slots, rollout, replicas)
+
+
+def _advance(slots: SlotSet, rollout: Rollout, replicas: list[Replica]) -> None:
+    draft, service = slots.draft, slots.service
     former = draft.former(Rollout, service.id)
     is_new = former is None or former.generation != rollout.generation
     if is_new and rollout.state is RolloutState.UPDATING and not service.has_worked:
-        rollout = _retry_broken(slots, rollout, update_slots)
-        update_slots, todo = _survey(slots)
-    rollout = _count_done(slots, rollout, update_slots)
-    if rollout.state in PAUSED:
-        _remove_new_tasks(slots, update_slots)
-        _restore_replicas(slots, rollout, update_slots)
-    if rollout.state not in ACTIVE:
-        return True
-    unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
-    return UpdatePass(slots, rollout).run(update_slots, todo, unseen)
+        rollout = _retry_broken(slots, rollout, replicas)
+        replicas = read_replicas(slots)
+    is_proven = readiness.has_proof(draft, rollout)
+    if not is_proven and (is_proven := _finds_proof(slots, rollout, replicas)):
+        rollout = put_rollout(draft, rollout, proven_at=draft.now)
+    rollout, switched_at = _end_turns(slots, rollout, replicas, is_proven=is_proven)
+    phases = {one.phase for one in replicas}
+    runs_nowhere = Phase.UNPLACED in phases and not any(one.new and is_running(draft, one.new) for one in replicas)
+    if phases <= {Phase.UPDATED, Phase.ENDED, Phase.UNPLACED} and not runs_nowhere:
+        _finish(slots, rollout, replicas, switched_at)
+        return
+    if rollout.monitor_until:
+        rollout = put_rollout(draft, rollout, monitor_until=Instant(0), progress_at=draft.now)
+    Turns(slots, rollout, allowance_of(slots, rollout, replicas, is_proven=is_proven)).give(replicas)
 
 
-def suspend_update(slots: SlotSet) -> None:
-    """Put a rolling update on hold while the canary of a newer update runs: remove each replica's surplus tasks, so that it
-    keeps one.
+def _drop_superseded(slots: SlotSet, replica: Replica) -> Replica:
+    """End the tasks that earlier updates have left in a replica. The best old task stays, with its replacement if it is moving,
+    unless the service has returned to the spec of a task that is still ready.
     """
-    update_slots, _ = _survey(slots)
-    _remove_new_tasks(slots, update_slots)
+    draft, slot, new = slots.draft, replica.slot, replica.new
+    if len(slot.live) < 2 or not replica.old:
+        return replica
+    kept = max(replica.old, key=lambda task: (fitness_of(slots, slot, [task]), readiness.is_ready(draft, task)))
+    prepared = [task for task in replica.old if slot.is_held(task)]
+    for task in replica.old:
+        if task in prepared:
+            slots.remove(task, "created for an update that a newer one has superseded")
+        elif new is not None and not new.replaces and readiness.is_ready(draft, new):
+            slots.stop(task, "the new task is running")
+        elif replica.is_up and task is not kept and not (is_move_replacement(task) and task.replaces == kept.id):
+            slots.stop(task, "started by an update that was superseded")
+    return read_replica(slots, slot)
 
 
-def _retry_broken(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
-    """Make a new update answer for the replicas that an earlier attempt at the same spec has left broken. Otherwise they would
-    count as done, and each resumption would cost further replicas.
-    """
+def _retry_broken(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> Rollout:
+    """Give a new turn to the replicas that an earlier attempt at the same spec has left broken."""
     added = 0
-    for update_slot in update_slots:
-        slot, task = update_slot.slot, update_slot.new or update_slot.slot.latest
-        if update_slot.held or task.rollout in (0, rollout.generation) or not slots.wanted.is_up_to_date(task):
+    for one in replicas:
+        slot, task = one.slot, one.new or one.slot.latest
+        if one.prepared or task.rollout in (0, rollout.generation) or not slots.wanted.is_up_to_date(task):
             continue
-        if update_slot.new is not None and fitness_of(slots, slot, [task]) is not Fitness.SERVING:
+        if one.new is not None and fitness_of(slots, slot, [task]) is not Fitness.SERVING:
             replaces = task.replaces or next((other.id for other in reversed(slot.tasks) if not is_live(other)), "")
             slots.change(task, "retried by the update", rollout=rollout.generation, replaces=replaces)
-        elif update_slot.clean_end and slots.draft.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED):
+        elif not slot.live and slots.draft.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED):
             slots.create_task(slot.key, "retried by the update", rollout=rollout.generation, replaces=task.id)
         else:
             continue
-        added += not (update_slot.dirty or update_slot.moving)
+        added += not (one.old or one.is_switching)
     return put_rollout(slots.draft, rollout, total=rollout.total + added)
 
 
-def _survey(slots: SlotSet) -> tuple[list[UpdateSlot], list[UpdateSlot]]:
-    """Stop the redundant tasks of the loaded slots. Return the progress of all slots, and of those that need an update."""
-    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
-    return update_slots, [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
-
-
-def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
-    """Stop the tasks of a replica that a rolling update has made redundant, and return the replica's progress in the update.
-
-    All old tasks are redundant once the new one has run long enough to be trusted (its probation). Before that, only the best
-    old task is kept, with its replacement if it is moving to another node. Replacements created in advance for an outdated spec
-    are removed.
+def _finds_proof(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> bool:
+    """Return True if the new tasks prove their version now, and set timers for those that may later. A tolerated failure has no
+    say until its replica is stable.
     """
-    update_slot = update_slot_of(slots, slot)
-    if update_slot is None or not update_slot.old:
-        return update_slot
-    held = [task for task in update_slot.old if slot.is_held(task)] if len(slot.live) > 1 else []
-    new_runs = update_slot.new is not None and _has_stayed_up(slots, slot, update_slot.new)
-    kept = _best_old_task(slots, slot, update_slot.old)
-    for task in update_slot.old:
-        if task in held:
-            slots.remove(task, "created for an update that a newer one has superseded")
-        elif new_runs:
-            slots.stop(task, "the new task is running")
-        elif kept is not None and task.id != kept.id and not (is_move_replacement(task) and task.replaces == kept.id):
-            slots.stop(task, "started by an update that was superseded")
-    return update_slot_of(slots, slot)
+    draft, service = slots.draft, slots.service
+    started = []
+    for one in replicas:
+        if one.new is not None and (one.has_turn or one.phase is Phase.UPDATED):
+            draft.wake(readiness.stable_at(draft, service, one.slot, one.new), service.id)
+            if one.slot.key not in rollout.failed_slots or readiness.is_stable(draft, service, one.slot, one.new):
+                started.append((one.slot, one.new))
+    return readiness.proves(draft, service, rollout, started)
 
 
-def _best_old_task(slots: SlotSet, slot: Slot, old: Sequence[Task]) -> Task | None:
-    """Return the newest task that has stayed up, or else the oldest that runs, or else one that is expected to run soon."""
-    if running := [task for task in old if is_running(slots.draft, task)]:
-        return next((task for task in reversed(running) if _has_stayed_up(slots, slot, task)), running[0])
-    return next((task for task in old if fitness_of(slots, slot, [task]) is Fitness.DOUBTFUL), None)
+def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_proven: bool) -> tuple[Rollout, Instant]:
+    """End the turns whose new task takes over, has completed or has failed, and bring `replicas` up to date.
 
-
-def _has_stayed_up(slots: SlotSet, slot: Slot, task: Task) -> bool:
-    """Return True if a new task is running and has run long enough for the task that it replaces to be stopped. If it hasn't
-    run that long yet, set a timer for that time.
+    Also return the time of the last switch. The wait for the proof counts toward the `delay` and the final monitor period.
     """
-    end = probation_end(slots.draft, slots.service, slot, task)
-    slots.draft.wake(end, slots.service.id)
-    return not end and is_running(slots.draft, task)
-
-
-def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
-    """Add the replicas whose new task has stayed up or has failed to a rolling update's progress, each only once, and start
-    the update's `delay` for each.
-    """
-    draft, config = slots.draft, update_config_of(slots.service, rollout)
-    done: list[Task] = []
-    for update_slot in update_slots:
-        for task in list(update_slot.slot.tasks):
-            if not task.replaces or is_move_replacement(task):
+    draft, service = slots.draft, slots.service
+    delay, pause = update_config_of(service, rollout).delay_ns, readiness.early_failure_end(draft, service, draft.now)
+    switches, turns = [], list(rollout.not_before)
+    for index, one in enumerate(replicas):
+        for task in [task for task in one.slot.tasks if task.replaces and not is_move_replacement(task)]:
+            has_failed = task.id in rollout.failed and not (is_live(task) and one.old)
+            has_completed = task.desired is not TaskState.REMOVE and draft.status_of(task.id).state is TaskState.COMPLETE
+            at, earliest = draft.now, pause
+            if task is one.new and may_take_over(slots, one, is_proven=is_proven):
+                at = readiness.takes_over_at(draft, service, one.slot, task) if one.old else readiness.ready_at(draft, task)
+                at = max(at, rollout.progress_at)
+                # After a change of node, the pause lets the old task free its place for the next new one.
+                earliest = pause if any(old.node_id != task.node_id for old in one.old) else at
+                for old in one.old:
+                    slots.stop(old, "the new task is running")
+            elif not (has_failed or has_completed):
                 continue
-            if task.desired is TaskState.REMOVE and task.id not in rollout.failed:
-                continue  # it was discarded, for example by a pause, and the replica keeps its old task
-            has_completed = draft.status_of(task.id).state is TaskState.COMPLETE
-            if has_completed or task.id in rollout.failed or _has_stayed_up(slots, update_slot.slot, task):
-                slots.change(task, replaces="", order=None)
-                rollout = with_proof(draft, rollout, config, task)
-                counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
-                if task.rollout == rollout.generation and not counted:
-                    done.append(task)
-    if not done:
-        return rollout
-    turns = (*rollout.not_before, *(_next_turn(draft, config, task) for task in done))
-    delays = tuple(at for at in turns if at > draft.now)
-    return put_rollout(draft, rollout, done=rollout.done + len(done), not_before=delays, progress_at=draft.now)
+            slots.change(task, replaces="", order=None)
+            replicas[index] = read_replica(slots, one.slot)
+            if task.rollout == rollout.generation and (task.id in rollout.failed or one.slot.key not in rollout.failed_slots):
+                switches.append(at)
+                turns.append(max(after(at, delay), earliest))
+    if switches:
+        delays = tuple(at for at in turns if at > draft.now)
+        rollout = put_rollout(draft, rollout, done=rollout.done + len(switches), not_before=delays, progress_at=draft.now)
+    return rollout, max(switches, default=draft.now)
 
 
-def _next_turn(view: View, config: UpdateConfig, new: Task) -> Instant:
-    """Return the time at which another replica may follow one that is done now.
-
-    Probation counts toward EARLY_FAILURE_WINDOW, unless the replica has changed its node: the pause then lets the old task free
-    its place for a later one.
-    """
-    old = view.tasks.get(new.replaces)
-    runs_in_place = is_running(view, new) and old is not None and old.node_id == new.node_id
-    since = view.status_of(new.id).running_at if runs_in_place else view.now
-    return max(after(view.now, config.delay_ns), after(since, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
-
-
-def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
-    """Remove the replacement tasks of replicas that still have their old task, because the rolling update is paused."""
-    for update_slot in update_slots:
-        if update_slot.old and update_slot.new is not None:
-            slots.remove(update_slot.new, "the update is paused")
+def _finish(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], switched_at: Instant) -> None:
+    """Watch an update that has no turns left for one monitor period after its last switch, and then complete it."""
+    draft, service = slots.draft, slots.service
+    for task in [one.new for one in replicas if one.new and one.new.replaces]:  # these have no node
+        slots.change(task, replaces="", order=None)
+    until = rollout.monitor_until or readiness.monitor_end(draft, service, switched_at)
+    rollout = put_rollout(draft, rollout, monitor_until=until, done=max(rollout.done, rollout.total))
+    draft.wake(until, service.id)
+    if until <= draft.now:
+        state = RolloutState.COMPLETED if rollout.state is RolloutState.UPDATING else RolloutState.ROLLBACK_COMPLETED
+        put_rollout(draft, rollout, state=state, completed_at=draft.now, message=describe_completion(rollout))
 
 
-def _restore_replicas(slots: SlotSet, rollout: Rollout, update_slots: Sequence[UpdateSlot]) -> None:
+def suspend_update(slots: SlotSet) -> None:
+    """Leave each replica with one task while the canary of a newer update runs."""
+    _withdraw(slots, [_drop_superseded(slots, one) for one in read_replicas(slots)])
+
+
+def _withdraw(slots: SlotSet, replicas: Sequence[Replica], failed: Sequence[str] = ()) -> None:
+    """End the new tasks of the replicas that still have an old one. Those that have `failed` keep their records."""
+    for task in [one.new for one in replicas if one.new and one.old]:
+        end = slots.stop if task.id in failed else slots.remove
+        end(task, "the update is paused")
+
+
+def _restore_replicas(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> None:
     """Return replicas on which a paused release isn't running to their earlier version: those without a node, and after a
     failure, those on which it never stayed up. A stop-first update keeps the one that failed first, or all with `parallelism:
     0`, which only a rollback undoes.
     """
     draft, config = slots.draft, slots.service.settings.update
     batch = 0 if config.order is UpdateOrder.START_FIRST else 1 if config.parallelism else REPLICAS_MAX
-    kept = set(islice(dict.fromkeys((*rollout.failed_slots, *(one.slot.key for one in update_slots if one.moving))), batch))
+    kept = set(islice(dict.fromkeys((*rollout.failed_slots, *(one.slot.key for one in replicas if one.is_switching))), batch))
     has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause) and batch < REPLICAS_MAX
-    for update_slot in draft.budgeted(slots.service.id, update_slots):
-        slot, new = update_slot.slot, update_slot.new
-        if new is None or update_slot.old or is_running(draft, new):
+    for replica in draft.budgeted(slots.service.id, replicas):
+        slot, new = replica.slot, replica.new
+        if new is None or replica.old or is_running(draft, new):
             continue
-        has_served = any(task.spec == new.spec and has_lasted(draft, slots.service, task) for task in slot.tasks)
+        has_served = any(task.spec == new.spec and readiness.was_stable(draft, slots.service, task) for task in slot.tasks)
         is_lost = has_failed and slot.key not in kept and not has_served
         if not is_lost and not (new.replaces and is_unplaceable(draft, new)):
             continue
@@ -241,10 +214,5 @@ def follow_placements(draft: Draft) -> None:
         was_unplaceable = before is not None and bool(before.reason) and before.state < TaskState.ASSIGNED
         if service is None or not is_live(task) or was_unplaceable == is_unplaceable(draft, task):
             continue
-        old = draft.tasks.get(task.replaces)
-        if old is not None and is_live(old) and not is_move_replacement(task):
-            slots = SlotSet(draft, service, {slot_key(task)})
-            if all(fitness_of(slots, slot, [old]) is Fitness.SERVING for slot in slots.in_scope()):
-                continue  # nothing depends on it, and on a full cluster this would scan all slots for each one
         if is_move_replacement(task) or current_rollout(draft, service) is not None:
             draft.more[service.id] = None

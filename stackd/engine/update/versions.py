@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.slots.slots import DesiredSpec, is_live, is_unplaceable
+from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
+from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PreviousSpec, RolloutState
 from stackd.engine.state.view import View
 
@@ -23,16 +24,19 @@ def has_worked(view: View, service: Service) -> bool:
     if service.has_worked or service.spec not in view.specs:
         return service.has_worked
     wanted, tasks = DesiredSpec(view, service), view.tasks_of_service(service.id)
-    rollout, outcome = view.rollouts.get(service.id), view.outcomes.get(service.id)
+    rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in (RolloutState.UPDATING, RolloutState.PAUSED):
         if rollout.target == service.spec and _has_passed_canary(rollout):
             return True
-        placed = (task for task in tasks if is_live(task) and not is_unplaceable(view, task))
-        if not all(wanted.is_up_to_date(task) and view.status_of(task.id).state is TaskState.RUNNING for task in placed):
-            return False
-    has_converged = outcome is not None and outcome.has_converged and outcome.spec_version == service.spec_version
+        for slot in group_by_slot(tasks).values():
+            for task in (task for task in slot.live if not is_unplaceable(view, task)):
+                serves = is_stable(view, service, slot, task) if task.failures else is_ready(view, task)
+                if not (serves and wanted.is_up_to_date(task)):
+                    return False
     own = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
-    return bool(own and has_converged and not service.iteration) or any(_shows_success(view, service, task) for task in own)
+    if own and not service.iteration and has_converged(view, service):
+        return True
+    return any(_shows_success(view, service, task) for task in own)
 
 
 def _has_passed_canary(rollout: Rollout) -> bool:
@@ -42,17 +46,10 @@ def _has_passed_canary(rollout: Rollout) -> bool:
 
 
 def _shows_success(view: View, service: Service, task: Task) -> bool:
-    state = view.status_of(task.id).state
-    return (
-        state is TaskState.COMPLETE if service.iteration else state is not TaskState.FAILED and has_lasted(view, service, task)
-    )
-
-
-def has_lasted(view: View, service: Service, task: Task) -> bool:
-    """Return True if a task has run for the service's monitor period, whatever became of it afterwards."""
     status = view.status_of(task.id)
-    until = status.at if is_terminal(status.state) else view.now
-    return bool(status.running_at) and until - status.running_at >= service.settings.update.monitor_ns
+    if service.iteration:
+        return status.state is TaskState.COMPLETE
+    return not status.has_failed and was_stable(view, service, task)
 
 
 def present_version(view: View, service: Service) -> PreviousSpec:

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_binary_size
 from stackd.engine.outcome.failure_evidence import Symptom, Witness, find_witness, output_of
+from stackd.engine.slots.readiness import stable_at
 from stackd.engine.slots.slots import is_live, slots_of
-from stackd.engine.slots.stability import stable_at
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState

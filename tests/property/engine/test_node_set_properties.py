@@ -253,7 +253,6 @@ def assert_counted(view: View) -> None:
         used[charge.node_id] = used.get(charge.node_id, UNUSED).plus(charge)
     opened = [node.id for node in view.nodes.values() if is_schedulable(node, view.node_statuses.get(node.id))]
     assert list(view.ledger.by_load) == sorted((used.get(node_id, UNUSED).live, node_id) for node_id in opened)
-    assert [node.id for node in view.nodes_from(NodeId(""))] == sorted(node.id for node in view.nodes.values())
     underway, running = (Counter(of(task, status) for task, status in tasks) for of in (underway_of, running_of))
     for service in view.services.values():
         members = Counter(charge.node_id for charge in charges if charge.live and charge.service_id == service.id)

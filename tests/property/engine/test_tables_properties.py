@@ -32,8 +32,6 @@ def test_sorted_key_set_matches_a_sorted_list_and_its_copies_are_independent(ste
                 ordered = ordered.fork()
     for one, expected in (*forks, (ordered, sorted(model))):
         assert list(one) == expected
-        for first in [(0, ""), (1, "n100"), (2, "n299"), (9, "")]:
-            assert list(one.since(first)) == [each for each in expected if each >= first]
 
 
 def test_sorted_key_set_merges_its_storage_blocks_after_most_keys_are_removed() -> None:

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PauseService, RaiseLevel, RollbackService, ScaleService
+from stackd.engine.slots.readiness import consecutive_failures
 from stackd.engine.slots.slots import Slot
-from stackd.engine.slots.stability import consecutive_failures
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RolloutState

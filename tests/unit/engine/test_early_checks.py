@@ -66,7 +66,7 @@ def test_release_that_crashes_after_a_few_seconds_touches_one_replica(order):
     cluster.until(lambda: "v2" in cluster.images())
     cluster.rounds(40)
     assert [cluster.state(task) for task in cluster.live()].count(TaskState.READY) == 2, "the others pull meanwhile"
-    cluster.report(cluster.live()[0], TaskState.FAILED)
+    cluster.report(next(task for task in cluster.running() if task.rollout), TaskState.FAILED)
     cluster.rounds(10, SECOND)
     assert cluster.view.rollouts.get(cluster.service().id).state is RolloutState.PAUSED
     assert cluster.images()[-2:] == ["v1", "v1"]
@@ -105,7 +105,7 @@ def test_first_start_on_a_writable_mount_gets_no_early_check(source, expected):
     assert grants(cluster) == [expected]
 
 
-@pytest.mark.parametrize(("options", "seconds"), [({}, 20), ({"level": 6}, 34), ({"features": ()}, 34)])
+@pytest.mark.parametrize(("options", "seconds"), [({}, 20), ({"level": 6}, 38), ({"features": ()}, 38)])
 def test_plan_follows_the_same_rules_also_before_the_upgrade(options, seconds):
     cluster = on_docker(checked("v1"), replicas(3), **options)
     release = cluster.deployment(("web", checked("v2"), replicas(3)))

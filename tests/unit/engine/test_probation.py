@@ -69,13 +69,13 @@ def test_replica_whose_old_and_new_tasks_overlap_counts_against_the_parallelism_
     assert cluster.images() == ["v2"] * 3
 
 
-@pytest.mark.parametrize(("test", "remaining"), [(("CMD", "true"), ["v2"]), (("NONE",), ["v1", "v2"])])
-def test_passed_health_check_shortens_the_overlap_of_the_old_and_the_new_task(test, remaining):
-    cluster = running(start_first())
+@pytest.mark.parametrize(("test", "remaining"), [(("CMD", "true"), ["v2", "v2"]), (("NONE",), ["v2", "v1", "v2"])])
+def test_passed_health_check_shortens_the_overlap_once_the_version_is_proven(test, remaining):
+    cluster = running(start_first(2))
     spec = a_spec("v2")
     container = msgspec.structs.replace(spec.container, healthcheck=Healthcheck(test=test))
-    cluster.run(msgspec.structs.replace(spec, container=container), start_first())
-    cluster.until(lambda: cluster.images() == ["v1", "v2"])
+    cluster.run(msgspec.structs.replace(spec, container=container), start_first(2))
+    cluster.until(lambda: cluster.images() == ["v2", "v1", "v2"])
     cluster.rounds(7)
     assert cluster.images() == remaining
 

@@ -6,7 +6,7 @@ from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.step import step
-from stackd.spec.stack import UpdateConfig
+from stackd.spec.stack import RestartPolicy, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 WATCHED = UpdateConfig(monitor_ns=5 * SECOND)
@@ -42,6 +42,18 @@ def test_crash_looping_service_is_never_healthy_between_crashes() -> None:
             assert health.message == f"shop_web.1 failed{f' {times} times' if times > 1 else ''}: task: non-zero exit (1)"
     assert "revision.converged" not in cluster.event_kinds()
     cluster.until(lambda: cluster.health().converged, limit=2000)
+
+
+def test_service_that_recovers_from_many_crashes_converges_a_minute_after_its_monitor_period() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=20)), settings(update=WATCHED))
+    for _ in range(12):
+        cluster.report(cluster.live()[0], TaskState.FAILED)
+    cluster.until(cluster.running)
+    cluster.round(64 * SECOND)
+    assert not cluster.health().converged
+    cluster.round(SECOND)
+    assert "revision.converged" in cluster.event_kinds()
 
 
 def test_converged_service_causes_no_further_writes() -> None:

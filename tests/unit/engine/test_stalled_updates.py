@@ -172,7 +172,7 @@ def test_leader_change_restarts_the_progress_deadline() -> None:
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
-@pytest.mark.parametrize("leave", [ToyCluster.crash, ToyCluster.drain])
+@pytest.mark.parametrize("leave", [ToyCluster.crash, ToyCluster.drain, ToyCluster.remove_node])
 def test_node_that_leaves_restarts_the_progress_deadline_only_once_without_progress(leave) -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(3, update=config()))
@@ -182,7 +182,7 @@ def test_node_that_leaves_restarts_the_progress_deadline_only_once_without_progr
     for number in (1, 2):
         cluster.rounds(20, after_ns=SECOND)
         leave(cluster, number)
-    cluster.rounds(9, after_ns=SECOND)
+    cluster.rounds(19 if leave is ToyCluster.drain else 9, after_ns=SECOND)  # a drained task uses its stop_grace_period
     assert rollout(cluster).state is RolloutState.UPDATING
     cluster.rounds(2, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.PAUSED

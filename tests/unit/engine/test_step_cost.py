@@ -185,7 +185,8 @@ def test_cost_of_a_global_task_report_is_independent_of_node_count(
     assert costs[1] <= 1.1 * costs[0]
 
 
-def test_cost_of_a_report_during_a_global_update_is_independent_of_node_count(lookups: Lookups) -> None:
+def test_cost_of_a_report_during_a_global_update_is_linear_in_the_node_count(lookups: Lookups) -> None:
+    """Each pass of an update counts the replicas that serve."""
     costs = []
     for nodes in (20, 300):
         cluster = ToyCluster(nodes=nodes, checked=False)
@@ -196,7 +197,7 @@ def test_cost_of_a_report_during_a_global_update_is_independent_of_node_count(lo
         (first, *_) = [task for task in cluster.live() if task.rollout]
         report = TaskStatus(id=first.id, state=TaskState.READY, at=cluster.now)
         costs.append(lookups.of(partial(cluster.submit, ReportTasks(node_id=first.node_id, statuses=(report,)))))
-    assert costs[1] <= 1.1 * costs[0]
+    assert costs[1] - costs[0] <= 20 * (300 - 20)
 
 
 def deploying(services: int, lookups: Lookups) -> int:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from stackd.engine.admit import inputs
 from stackd.engine.admit.data_inputs import ReportMissingVolume
 from stackd.engine.outcome.revisions import latest_revision
@@ -66,6 +68,26 @@ def test_an_update_outlasts_a_restore_that_takes_longer_than_its_deadline():
         await source.sync()
         await asyncio.sleep(3600)
         assert latest_revision(manager.view, "main").state == "rolling"
+        await restore(manager, "shop_data")
+        await manager.until(lambda: latest_revision(manager.view, "main").state == "converged")
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_update", [False, True])
+def test_a_restore_that_keeps_failing_fails_the_deployment_at_its_deadline_and_the_task_keeps_waiting(is_update):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        if is_update:
+            await source.push(shop())
+        await deploy(source, shop("data"))
+        await manager.submit(ReportMissingVolume(name="shop_data", error="unreachable"))
+        await asyncio.sleep(590)
+        assert latest_revision(manager.view, "main").state == "rolling"
+        await asyncio.sleep(1200)
+        revision = latest_revision(manager.view, "main")
+        assert revision.state == "failed"
+        assert "cannot restore volume shop_data: unreachable" in revision.message
         await restore(manager, "shop_data")
         await manager.until(lambda: latest_revision(manager.view, "main").state == "converged")
 
