@@ -30,6 +30,10 @@ def recorded_level(commit: str) -> int:
     return int((RECORDED / commit / "feature_level.txt").read_text())
 
 
+def file_at(commit: str, path: str) -> str:
+    return subprocess.check_output([*_GIT, "show", f"{commit}:{path}"], text=True)
+
+
 class ReleaseUnavailable(Exception):
     """A release cannot be installed, because the repository lacks its commit or pip cannot install its dependencies."""
 
@@ -67,8 +71,7 @@ class Release:
     def replay_command(self) -> tuple[str, ...]:
         """Return the command that runs this release's own `applied.py`, which depends on the release's internal names."""
         commit = "e7d1e62" if self.commit == "9bf87d6" else self.commit  # 9bf87d6 has none, and e7d1e62's supports it
-        script = subprocess.check_output([*_GIT, "show", f"{commit}:tests/released/applied.py"], text=True)
-        return (str(self.python), "-I", "-c", script)
+        return (str(self.python), "-I", "-c", file_at(commit, "tests/released/applied.py"))
 
     def packages(self) -> str:
         """Return the release's installed packages in requirements format."""
