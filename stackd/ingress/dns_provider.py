@@ -10,6 +10,7 @@ import sys
 from importlib.util import find_spec
 
 from stackd.ingress.dns_hook import HookFailed, run_command
+from stackd.spec.environment import assignments
 
 
 def parse_options(provider: str, data: bytes) -> dict[str, str]:
@@ -21,10 +22,8 @@ def parse_options(provider: str, data: bytes) -> dict[str, str]:
     except UnicodeError:
         raise HookFailed(f"cannot read the credentials of DNS provider {provider}: they are not UTF-8 text") from None
     options = {}
-    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
-        if not line or line.startswith("#"):
-            continue
-        name, _, value = map(str.strip, line.removeprefix("export ").partition("="))
+    for number, written, given in assignments(text):
+        name, value = written.removeprefix("export ").strip(), (given or "").strip()
         if not name or not value.strip("="):
             raise HookFailed(f"cannot read the credentials of DNS provider {provider}: line {number} is not NAME=VALUE")
         name = name.lower().lstrip("-").replace("-", "_").removeprefix(f"lexicon_{provider}_")

@@ -1,14 +1,15 @@
-"""Parses `env_file` files as the Docker CLI does: one literal `NAME=VALUE` per line.
+"""Parses env files as the Docker CLI does: one literal `NAME=VALUE` per line.
 
 Quotes are kept, nothing is interpolated, and `#` starts a comment only at the start of a line. A bare `NAME` takes its value
 from the environment, or is omitted if unset. Most env files are written for Docker Compose, which handles quotes and inline
-comments, so those cause a warning.
+comments, so those cause a warning. `dotenv` has Compose's syntax.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
@@ -30,6 +31,22 @@ _LITERAL = (
 _NAME = re.compile(r"[\w.-]+", re.ASCII)
 
 
+class Assignment(NamedTuple):
+    """A line of an env file, with its one-based number. `value` is None if it has no `=`."""
+
+    line: int
+    name: str
+    value: str | None
+
+
+def assignments(text: str) -> Iterator[Assignment]:
+    """Yield the lines of a literal env file that are neither blank nor comments. Callers decide which names are valid."""
+    for number, line in enumerate(map(str.lstrip, lines_of(text)), 1):
+        if line and not line.startswith("#"):
+            name, equals, value = line.partition("=")
+            yield Assignment(number, name, value if equals else None)
+
+
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems) -> dict[str, str]:
     """Return the variables of an `env_file`. Raises StackdError `spec.env_file.bad`, with a message that is meant to follow the
     file's name.
@@ -37,19 +54,16 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
     Likely mistakes cause warnings. These never show a value, which may be a password.
     """
     found: dict[str, str] = {}
-    for number, line in enumerate(lines_of(_text(text)), 1):
-        line = line.lstrip()
-        if line and not line.startswith("#"):
-            name, equals, value = line.partition("=")
-            _check(number, name, value)
-            if warning := literal_value_warning(value) if equals else _without_equals(name):
-                message, hint = warning
-                position = Position(text.file, number, 1)
-                hint = f"{hint}, or set `env_file: compose` in .stackd.yaml or x-stackd" if equals else hint
-                problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
-            warn_of_lookalike(name, value, Position(text.file, number, 1), problems)
-            if equals or name in environment:
-                found[name] = value if equals else environment[name]
+    for number, name, value in assignments(_text(text)):
+        position = Position(text.file, number, 1)
+        _check(number, name, value or "")
+        if warning := _without_equals(name) if value is None else literal_value_warning(value):
+            message, hint = warning
+            hint += "" if value is None else ", or, for a stack, set `env_file: compose` in .stackd.yaml or x-stackd"
+            problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
+        warn_of_lookalike(name, value or "", position, problems)
+        if value is not None or name in environment:
+            found[name] = environment[name] if value is None else value
     return found
 
 

@@ -19,7 +19,7 @@ from stackd.base.records import Pairs
 from stackd.engine.state.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import NodeDescription
 from stackd.spec import dotenv
-from stackd.spec.decoding import lines_of
+from stackd.spec.environment import assignments
 from stackd.spec.load_context import COMPOSE_FORMAT, FileText
 from stackd.spec.problems import Problems
 from stackd.spec.stack import SECRETS_FOLDER, FileRef, GenericResource, Mount
@@ -131,9 +131,8 @@ class _TemplateFunctions:
             if name not in found:
                 raise _UnknownError("the secret has no such variable, or its line is not valid Compose syntax")
             return found[str(name)]
-        for line in lines_of(self._secret(target)):
-            known, equals, value = line.partition("=")
-            if equals and known == name:
+        for _, known, value in assignments(self._secret(target)):
+            if value is not None and known == name:
                 return str(value.replace("\\n", "\n"))
         raise _UnknownError("the secret has no such variable")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import environment
-from stackd.spec.decoding import decoded, lines_of
+from stackd.spec.decoding import decoded
 from stackd.spec.load_context import FileText
 from stackd.spec.nodes import shortened
 from stackd.spec.problems import Problems
@@ -20,14 +20,13 @@ def env_file_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
     problems = Problems()
     try:
         environment.parse(FileText(plaintext, name), {}, problems)
-        lines = lines_of(decoded(plaintext, name))
+        lines = environment.assignments(decoded(plaintext, name))
     except StackdError as error:
         problems.warning(error.code, f"as an env_file, the file {error.message}", Position(name), error.hint)
         return problems.warnings()
     seen: set[str] = set()
-    for number, line in enumerate(lines, 1):
-        variable, equals, _ = line.partition("=")
-        if equals and not line.startswith("#") and variable in seen:
+    for number, variable, value in lines:
+        if value is not None and variable in seen:
             message = f"{shortened(variable)} is set twice, and in an encrypted file the first value counts"
             problems.warning(_CODE, message, Position(name, number, 1), "remove one of the lines")
         seen.add(variable)
@@ -41,7 +40,6 @@ def escaped_newline_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]
         Problem(
             _CODE, f"\\n becomes a line break in the value of {shortened(variable)}", Position(name, number, 1), hint, "warning"
         )
-        for number, line in enumerate(lines_of(decoded(plaintext, name)), 1)
-        for variable, _, value in [line.partition("=")]
-        if "\\n" in value and not line.startswith("#")
+        for number, variable, value in environment.assignments(decoded(plaintext, name))
+        if value and "\\n" in value
     )

@@ -142,11 +142,14 @@ def _read_credentials(invocation: Invocation, location: str, credentials: str | 
     """
     if credentials is not None:
         try:
-            words = shlex.split(_read_text(credentials), comments=True)
+            words = shlex.split(text := _read_text(credentials), comments=True)
         except ValueError as error:
             raise click.BadParameter(f"{credentials}: {error}", param_hint="--credentials") from None
         found = (word.partition("=") for word in words if word != "export")
-        return {name: value for name, _, value in found}
+        given = {name: value for name, _, value in found}
+        for name in (name for name, value in given.items() if f"{name}={value}#" in text):
+            click.echo(f"warning: the value of {name} ends at its #; put it in single quotes to keep the rest", err=True)
+        return given
     is_s3 = location.startswith("s3:")
     if invocation.interactive:
         given = {}

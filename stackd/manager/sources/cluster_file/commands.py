@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.service import ClusterRequest
 from stackd.api.control.sources import PutSourceRequest
+from stackd.api.views import WarningView
 from stackd.backup.repository import VARIABLES, Repository
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import Pairs, pairs
@@ -33,8 +34,9 @@ from stackd.manager.ingress.handlers import updated_acme_settings
 from stackd.manager.sources.handlers import server_of, unseal_credentials, updated_source
 from stackd.manager.volumes.targets import seal_target
 from stackd.security import age
-from stackd.spec.cluster_file.keys import SETTINGS, key_of, split_path
+from stackd.spec.cluster_file.keys import BACKUP_TARGETS, SETTINGS, Entries, entries_in, key_of, split_path
 from stackd.spec.digest import blob_digest
+from stackd.spec.environment import assignments, literal_value_warning
 from stackd.spec.load import parse
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.nodes import plain
@@ -178,11 +180,20 @@ class EntryCommands:
 
 def _variables(text: str) -> Pairs:
     """Parse lines of NAME=VALUE. An error quotes nothing, because the text is secret."""
-    lines = [line.strip().partition("=") for line in text.splitlines() if line.strip() and not line.startswith("#")]
-    if not all(equals and name in VARIABLES for name, equals, _ in lines):
+    lines = list(assignments(text))
+    if not all(value is not None and name in VARIABLES for _, name, value in lines):
         hint = f"use only {', '.join(sorted(VARIABLES))}"
         raise Refused("backup.target.bad", "variables must have lines of the form NAME=VALUE", hint=hint)
-    return pairs({name: value for name, _, value in lines})
+    return pairs({name: (value or "").rstrip() for _, name, value in lines})
+
+
+def variable_warnings(entries: Entries) -> Iterator[WarningView]:
+    """Warn of quotes and comments in the `variables` of valid backup targets. They stay, because a key may contain them."""
+    for target, entry in entries_in(entries, BACKUP_TARGETS).items():
+        for name, value in _variables(entry["variables"].decode()):
+            if warning := literal_value_warning(value):
+                message, hint = warning
+                yield WarningView(message=f"backup_targets.{target}: {message.format(f'the value of {name}')}", hint=hint)
 
 
 def _middlewares(data: bytes) -> Pairs:

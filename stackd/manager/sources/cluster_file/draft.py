@@ -29,7 +29,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.cluster_file import OWN_KEYS
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import KeyUser, identities
-from stackd.manager.sources.cluster_file.commands import EntryCommands
+from stackd.manager.sources.cluster_file.commands import EntryCommands, variable_warnings
 from stackd.manager.sources.cluster_file.describe import describe_cluster, describe_labels
 from stackd.manager.sources.cluster_file.drift import check_token_stays, kept_entries
 from stackd.manager.sources.cluster_file.merge import EntryMerger
@@ -145,6 +145,7 @@ class _Drafter:
 
     def _warnings(self, trial: _Trial, declared: Entries) -> Iterator[WarningView]:
         name, after = self._source.name, trial.values
+        yield from variable_warnings(self._written)
         for path in (path for path in self._dropped if path in after):
             yield WarningView(message=f"{path} is no longer declared, and keeps its value", hint="")
         for path in trial.changes.differing:

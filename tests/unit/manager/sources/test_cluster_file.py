@@ -349,3 +349,19 @@ def test_a_rollback_needs_no_source_beside_a_cluster_file_and_restores_no_user()
         assert [user.name for user in cluster.view.users.values()] == ["bob"]
 
     play_managed(story)
+
+
+def test_quotes_in_the_variables_of_a_backup_target_are_kept_with_a_warning():
+    async def story(cluster):
+        variables = sealed(f'  # keys\r\nAWS_ACCESS_KEY_ID=a$b \r\nAWS_SECRET_ACCESS_KEY="{WORD}"\r\n')
+        await cluster.declare(EVERYTHING, FILES | {"s3.enc": variables})
+        plan = str(await cluster.plan())
+        assert ("the quotes become part of the value of AWS_SECRET_ACCESS_KEY" in plan, WORD in plan) == (True, False)
+        return await cluster.export()
+
+    async def rebuilt(cluster):
+        await cluster.declare(files=exported)
+        return cluster.entries()["backup_targets.offsite"]["variables"].decode()
+
+    exported = play_managed(story)
+    assert play_managed(rebuilt) == f'AWS_ACCESS_KEY_ID=a$b\nAWS_SECRET_ACCESS_KEY="{WORD}"'

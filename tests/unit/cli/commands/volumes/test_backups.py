@@ -77,6 +77,8 @@ def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_pri
         ),
     ]
     assert "s3 cret" not in repr(stackd.control.requests)
+    file.write_text("RESTIC_PASSWORD=s3#cret\n")
+    assert "ends at its #" in stackd("backup", "target", "add", "nas", "/mnt/nas", "--credentials", str(file)).err
 
 
 def test_backup_target_add_for_s3_without_credentials_is_a_usage_error(stackd: CliRunner) -> None:
