@@ -86,7 +86,7 @@ class Container:
 
     `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its replica slot if
     that must never run on two hosts at once. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
-    `image` is set when it starts.
+    `image` and the contents of its `secrets` are set when it starts.
     """
 
     task_id: TaskId
@@ -94,6 +94,7 @@ class Container:
     slot: str = ""
     volumes: tuple[str, ...] = ()
     image: str = ""
+    secrets: tuple[bytes, ...] = ()
     pid: int = 0
     running: bool = False
     paused: bool = False
