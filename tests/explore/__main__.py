@@ -1,7 +1,8 @@
 """Search short sequences of operations for violations of the guarantees, or replay one scenario. Exits with 1 on a violation.
 
 examples:
-  python -m tests.explore                             every pair of operations on every shape
+  python -m tests.explore                             pairs of operations on every shape, and the twin runs
+  python -m tests.explore --shapes twins              only the twin runs
   python -m tests.explore --depth 3                   every triple of release operations on the main shapes
   python -m tests.explore --depth 5 --sample 50       50 random sequences on each shape
   python -m tests.explore stop-first sick +good       trace a scenario; "+" starts a step while the previous is in flight
@@ -11,11 +12,40 @@ import argparse
 import logging
 import os
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
+from dataclasses import replace
+from functools import partial
 
+from stackd.cli.main import cli
+from tests.explore import twins
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
+from tests.explore.processes import reports_of
 from tests.explore.search import Search, parse_scenario, replay
-from tests.explore.shapes import MAIN_SHAPES, SHAPES
+from tests.explore.shapes import MAIN_SHAPES, SHAPES, TWIN_SHAPES, shape_named
+
+GROUPS = {
+    "generated": [name for name, shape in SHAPES.items() if shape.is_generated],
+    "features": [name for name, shape in SHAPES.items() if not shape.is_generated],
+    "twins": list(TWIN_SHAPES),
+}
+
+WARM_UP = "pipeline crash"
+"""A scenario that runs before the first fork, so that not every process has to import modules and fill caches."""
+
+PROGRESS_SEQUENCES = 500
+
+
+def _shapes(text):
+    try:
+        return [shape_named(name) for word in text.split(",") for name in GROUPS.get(word, [word])]
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def _positive(text):
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
 
 
 def _names_from(known):
@@ -34,25 +64,42 @@ def _shard(text):
     return part - 1, parts
 
 
-def _search(options):
+def _jobs(options):
     is_deep = options.depth > 2 and not options.sample
     operations = options.operations or (RELEASE_OPERATIONS if is_deep else tuple(OPERATIONS))
-    search = Search(operations, options.depth, options.seed, options.sample, options.shard)
-    total = failed = 0
-    for name in options.shapes or (MAIN_SHAPES if is_deep else SHAPES):
-        results = sorted(search.results(SHAPES[name]), key=lambda one: (one.scenario.count(" "), one.scenario.count("+")))
-        by_rule = defaultdict(list)
-        for result in results:
-            for rule in result.violations:
-                by_rule[rule].append(result)
-        count = sum(bool(one.violations) for one in results)
-        total, failed = total + len(results), failed + count
-        print(f"{name}: {len(results)} sequences, {count} with violations")
-        for rule, found in sorted(by_rule.items()):
-            print(f"  {rule} ({len(found)})")
-            for one in found[: options.show]:
-                print(f"    python -m tests.explore --seed {options.seed} {one.scenario}  # {one.violations[rule]}")
-        sys.stdout.flush()
+    is_spread = not (options.all_pairs or options.operations)
+    search = Search(operations, options.depth, options.seed, options.sample, options.shard, is_spread)
+    part, parts = options.shard
+    for shape in options.shapes or map(shape_named, MAIN_SHAPES if is_deep else SHAPES | TWIN_SHAPES):
+        if shape.has_neighbour:
+            yield from twins.jobs(shape, search)
+        else:
+            for worker in range(options.jobs):
+                yield partial(replace(search, shard=(part + worker * parts, parts * options.jobs)).walk, shape)
+
+
+def _search(options):
+    def describe(scenario, details):
+        return f"    python -m tests.explore --seed {options.seed} {scenario}  # {details}"
+
+    for name in cli.list_commands(None):
+        cli.get_command(None, name)
+    replay(WARM_UP, checks_invariants=False)
+    by_rule, shown, total, failed = defaultdict(list), Counter(), 0, 0
+    for scenario, violations in reports_of(_jobs(options), options.jobs):
+        total, failed, shape = total + 1, failed + bool(violations), scenario.split()[0]
+        for rule, details in violations.items():
+            by_rule[rule].append((scenario, details))
+            shown[shape, rule] += 1
+            if shown[shape, rule] <= options.show:
+                print(f"violated: {rule}\n{describe(scenario, details)}", flush=True)
+        if total % PROGRESS_SEQUENCES == 0:
+            print(f"{total} sequences so far, {failed} with violations; at {shape}", flush=True)
+    if by_rule:
+        print("\nThe shortest scenarios:")
+    for rule, found in sorted(by_rule.items()):
+        found.sort(key=lambda one: (*map(one[0].count, " +."), one[0]))
+        print(f"  {rule} ({len(found)})", *(describe(*one) for one in found[: options.show]), sep="\n")
     print(f"{total} sequences, {failed} with violations, {sum(os.times()[:4]):.0f} CPU seconds")
     return int(failed > 0 or total == 0)
 
@@ -61,24 +108,32 @@ def main():
     parser = argparse.ArgumentParser("tests.explore", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("scenario", nargs="*", help="a shape and steps to replay")
     parser.add_argument("--depth", type=int, default=2, help="operations in a sequence (default: 2)")
-    parser.add_argument("--shapes", type=_names_from(SHAPES), metavar="A,B", help="search only these shapes")
+    parser.add_argument("--shapes", type=_shapes, metavar="A,B", help=f"search only these shapes, or {', '.join(GROUPS)}")
     parser.add_argument("--operations", type=_names_from(OPERATIONS), metavar="A,B", help="use only these operations")
     parser.add_argument("--sample", type=int, default=0, metavar="N", help="try N random sequences on each shape")
     parser.add_argument("--seed", type=int, default=1, help="seed of the hosts' delays and of the sample (default: 1)")
     parser.add_argument("--shard", type=_shard, default=(0, 1), metavar="K/N", help="run the Kth of N parts")
     parser.add_argument("--show", type=int, default=1, metavar="N", help="print the N shortest scenarios of each violation")
+    parser.add_argument("--all-pairs", action="store_true", help="try every pair on every shape, which takes hours")
+    cores = len(os.sched_getaffinity(0))
+    parser.add_argument("--jobs", type=_positive, default=cores, metavar="N", help="processes to use (default: one per core)")
     options = parser.parse_args()
     logging.disable(logging.CRITICAL)
     if not (scenario := " ".join(options.scenario)):
         return _search(options)
     try:
-        parse_scenario(scenario)
+        shape, steps = parse_scenario(scenario)
     except ValueError as error:
         parser.error(str(error))
     try:
-        return int(bool(replay(scenario, options.seed, print)))
+        found = (
+            twins.compare(shape, steps, options.seed, print) if shape.has_neighbour else replay(scenario, options.seed, print)
+        )
     except NotApplicable as error:
         parser.error(f"the last step shown is not possible there: {error}")
+    for rule, details in found.items():
+        print(f"violated: {rule}: {details}")
+    return int(bool(found))
 
 
 if __name__ == "__main__":

@@ -2,7 +2,10 @@
 
 import math
 from collections.abc import Callable
+from contextlib import chdir
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
@@ -10,7 +13,7 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
-from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release
+from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release, neighbour_files
 from tests.explore.world import NODES
 
 NO_TIMEOUT = ("--timeout", "0")
@@ -43,26 +46,47 @@ def operation(name, when=lambda run: True):
     return register
 
 
-async def _accepted(run, *arguments, **options):
+async def accepted(run, *arguments, **options):
     command = await run.stackd(*arguments, **options)
     if command.exit_code in REFUSALS:
+        run.notify("refused", command.output)
         raise NotApplicable(command.output)
 
 
 # Commits
 
 
-def _push(run, release):
-    run.commits[run.world.push(run.shape.files(release, run.world.program))] = release
+def push(run, release):
+    run.commits[run.world.push(run.shape.files(release, run.world.program) | run.other_files)] = release
     run.notify("committed", release)
     if run.shape.has_schedule:
         run.expect_effects_within(62)
 
 
+async def deploy_files(run, files, *options, **keywords):
+    """Run `stackd apply` on a directory with these files."""
+    with TemporaryDirectory() as directory, chdir(directory):  # the path is part of a revision
+        for name, text in files.items():
+            Path(name).parent.mkdir(exist_ok=True)
+            Path(name).write_text(text)
+        reverts = ("--on-failure", "revert") * run.shape.reverts
+        return await run.stackd("apply", "-f", ".", "--yes", *reverts, *options, **keywords)
+
+
 async def commit(run, release):
-    _push(run, release)
+    push(run, release)
+    await deploy(run)
+
+
+async def deploy(run):
+    """Deploy the newest commit as its pipeline would, and begin to wait for the result."""
     source = STAGING if run.shape.has_staging else SOURCE
-    command = await run.stackd("sync", source, "--wait", *NO_TIMEOUT, deploys_to=source)
+    if run.shape.is_applied:
+        command = await deploy_files(run, run.shape.files(run.release, run.world.program), *NO_TIMEOUT, deploys_to=source)
+        run.applied |= {one.commit: run.release for one in await run.history() if one.id == command.revision}
+    else:
+        own = ("--commit", next(reversed(run.commits))) * run.shape.has_neighbour
+        command = await run.stackd("sync", source, "--wait", *own, *NO_TIMEOUT, deploys_to=source)
     if command.revision and source == SOURCE:
         run.is_paused = False
 
@@ -70,10 +94,16 @@ async def commit(run, release):
 async def install(run):
     """Add the sources, and deploy the first commit."""
     shape, add = run.shape, ("source", "add", "--detach", "--git", run.world.repository)
-    _push(run, Release(Build(), shape.replicas, Build() if shape.has_worker else None))
+    run.other_files = neighbour_files(run.world.program, Build()) if shape.has_neighbour else {}
+    push(run, Release(Build(), shape.replicas, Build() if shape.has_worker else None))
+    if shape.is_applied:
+        if run.other_files:
+            await deploy_files(run, run.other_files, "--detach")
+        await deploy(run)
+        return
     if shape.has_staging:
-        await _accepted(run, *add, STAGING, "--environment", STAGING, "--suffix", f"-{STAGING}")
-    await _accepted(run, *add, SOURCE, *("--environment", SOURCE, "--after", STAGING) * shape.has_staging)
+        await accepted(run, *add, STAGING, "--environment", STAGING, "--suffix", f"-{STAGING}")
+    await accepted(run, *add, SOURCE, *("--environment", SOURCE, "--after", STAGING) * shape.has_staging)
     await _pass_gate(run)
 
 
@@ -95,13 +125,14 @@ async def _pass_gate(run):
 
 async def release(run, kind, port_change=0):
     """Commit a new build. A good one also repairs the worker."""
-    build, replicas, worker = run.release
-    worker = Build() if worker and kind == "good" else worker
-    await commit(run, Release(Build(len(run.commits), kind, build.port + port_change), replicas, worker))
+    build = Build(run.next_number(), kind, run.release.build.port + port_change)
+    worker = Build() if run.release.worker and kind == "good" else run.release.worker
+    await commit(run, run.release._replace(build=build, worker=worker))
 
 
-for _kind in ("good", "crash", "sick", "unpullable"):
+for _kind in ("good", "crash", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
+operation("sick", lambda run: run.shape.has_check)(partial(release, kind="sick"))
 # Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))
 # A wrong build passes its health check, but answers requests with errors. Only a smoke test or a canary can notice that,
@@ -110,7 +141,7 @@ operation("wrong", lambda run: run.shape.has_smoke_test or (run.shape.has_canary
     partial(release, kind="wrong")
 )
 # It passes an early and a regular health check, and crashes within the monitor period.
-operation("late-crash", lambda run: run.shape.on_docker)(partial(release, kind="late-crash"))
+operation("late-crash", lambda run: run.shape.on_docker or run.shape.is_generated)(partial(release, kind="late-crash"))
 operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
 
@@ -118,7 +149,7 @@ operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="go
 @operation("late-image", lambda run: run.shape.has_migration and hasattr(run.world, "published_at"))
 async def release_before_its_image(run):
     """Commit a good build that the simulated registry gets only later."""
-    run.world.published_at[len(run.commits)] = run.world.now() + 8
+    run.world.published_at[run.next_number()] = run.world.now() + 8
     run.expect_effects_within(16)
     await release(run, "good")
 
@@ -156,33 +187,34 @@ async def git_revert(run):
 # Commands
 
 
-@operation("rollback", lambda run: len(run.commits) > 1)
+@operation("rollback", lambda run: len(run.commits) > 1 and not run.shape.is_applied)
 async def rollback(run):
     try:
         preview = await run.world.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(source=SOURCE))
     except (NotFound, Refused) as error:
+        run.notify("refused", error.message)
         raise NotApplicable(error.message) from error
     run.notify("rolling_back", run.commits[preview.target.commit])
     run.notify("previewed", {change.service for change in preview.changes})
-    await _accepted(run, "rollback", "--source", SOURCE, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
+    await accepted(run, "rollback", "--source", SOURCE, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
     run.is_paused = False
 
 
 @operation("service-rollback", lambda run: len(run.commits) > 1)
 async def service_rollback(run):
-    await _accepted(run, "service", "rollback", WEB, "--override", *NO_TIMEOUT)
+    await accepted(run, "service", "rollback", WEB, "--override", *NO_TIMEOUT)
     run.is_paused = False
 
 
 @operation("pause", lambda run: run.world.is_deploying())
 async def pause(run):
-    await _accepted(run, "service", "pause", WEB)
+    await accepted(run, "service", "pause", WEB)
     run.is_paused = True
 
 
 @operation("resume", lambda run: len(run.commits) > 1)
 async def resume(run):
-    await _accepted(run, "service", "resume", WEB)
+    await accepted(run, "service", "resume", WEB)
     run.is_paused = False
 
 
@@ -190,7 +222,7 @@ async def resume(run):
 async def stop(run):
     run.is_stopped = True  # tasks end before the command returns
     try:
-        await _accepted(run, "stop", STACK, *NO_TIMEOUT)
+        await accepted(run, "stop", STACK, *NO_TIMEOUT)
     except NotApplicable:
         run.is_stopped = False
         raise
@@ -199,13 +231,13 @@ async def stop(run):
 @operation("start", lambda run: run.is_stopped)
 async def start(run):
     run.is_stopped = False
-    await _accepted(run, "start", STACK, *NO_TIMEOUT)
+    await accepted(run, "start", STACK, *NO_TIMEOUT)
     run.expect_effects_within(62 if run.shape.has_schedule else 0)
 
 
 @operation("restart", lambda run: not run.is_stopped)
 async def restart(run):
-    await _accepted(run, "restart", WEB, *NO_TIMEOUT)
+    await accepted(run, "restart", WEB, *NO_TIMEOUT)
     run.is_paused = False
 
 
@@ -252,13 +284,13 @@ async def await_next_minute(run):
 # Hosts
 
 
-def _busiest_node(run):
+def busiest_node(run):
     """Return the node whose absence hurts most, other than the manager's."""
     nodes = [one.node for one in (*run.serving(), *run.running("migrate"))]
     return max((node for node in NODES[1:] if node not in run.away), key=nodes.count)
 
 
-def _has_spare_node(run):
+def has_spare_node(run):
     return len(run.away) < len(NODES) - 1
 
 
@@ -269,9 +301,9 @@ async def _set_drained(run, node, is_drained):
     await run.world.set_drained(node, is_drained)
 
 
-@operation("drain", _has_spare_node)
+@operation("drain", has_spare_node)
 async def drain(run):
-    await _set_drained(run, _busiest_node(run), True)
+    await _set_drained(run, busiest_node(run), True)
 
 
 @operation("activate", lambda run: run.drained)
@@ -288,9 +320,9 @@ async def drain_each(run):
             await run.wait(5)
 
 
-@operation("lose-node", _has_spare_node)
+@operation("lose-node", has_spare_node)
 async def lose_node(run):
-    run.lost.add(node := _busiest_node(run))
+    run.lost.add(node := busiest_node(run))
     run.notify("node_left", node)
     await run.world.set_powered(node, False)
     run.expect_effects_within(25)  # three heartbeats, the restart delay and a start

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from stackd.api.control.service import HISTORY, HistoryRequest
 from tests.explore.operations import OPERATIONS, NotApplicable, correct, install
-from tests.explore.shapes import SOURCE, STACK
+from tests.explore.shapes import SOURCE, STACK, WEB
 from tests.explore.world import NODES
 
 MID_FLIGHT_SECONDS = 4
@@ -40,13 +40,15 @@ class Step(NamedTuple):
 class Run:
     """Performs steps in a world, remembers what users asked for, and passes events to the checks.
 
-    `commits` maps commit IDs to releases, oldest first. `violations` has the first violation of each rule.
+    `commits` maps commit IDs to releases, oldest first, and `applied` does so for the digests that `stackd apply` records.
+    `other_files` are the repository's files outside the stack. `violations` has the first violation of each rule.
     """
 
     def __init__(self, shape, world, checks=(), trace=None):
         self.shape, self.world = shape, world
         self.steps, self.commands, self.commits, self.violations = [], [], {}, {}
-        self.drained, self.lost = set(), set()
+        self.applied, self.other_files = {}, {}
+        self.drained, self.lost, self.retired = set(), set(), set()
         self.is_paused = False
         self.is_stopped = False
         self.is_settled = False
@@ -64,11 +66,19 @@ class Run:
 
     @property
     def away(self):
-        return self.drained | self.lost
+        return self.drained | self.lost | self.retired
 
-    @property
-    def awaits_user(self):
-        return self.is_paused or self.is_stopped
+    def next_number(self):
+        return max(one.build.number for one in self.commits.values()) + 1
+
+    def release_of(self, revision):
+        return self.applied.get(revision.commit) or self.commits.get(revision.commit)
+
+    def has_done(self, *names):
+        return any(step.name in names for step in self.steps)
+
+    def is_doing(self, *names):
+        return self.steps[-1].name in names
 
     def running(self, role, stack=STACK):
         return [one for one in self.world.processes() if one.exit_code is None and (one.stack, one.role) == (stack, role)]
@@ -77,12 +87,26 @@ class Run:
         return [one for one in self.running(role) if one.healthy_at <= self.world.now()]
 
     def placeable(self, replicas):
-        """Return how many of `replicas` the remaining nodes have room for."""
-        return min(replicas, len(NODES) - len(self.away)) if self.shape.one_per_node or self.shape.is_global else replicas
+        """Return how many of `replicas` have a node with room, and with their data."""
+        shape = self.shape
+        if shape.has_data:
+            homes = {one.slot: one.node for one in self.world.processes()}
+            replicas -= sum(homes.get(f"{WEB}.{slot + 1}") in self.away for slot in range(replicas))
+        if shape.one_per_node or shape.is_global or shape.fills_node:
+            return min(replicas, len(NODES) - len(self.away))
+        return replicas
+
+    def awaits_data(self):
+        """Return True if a replica's data is on a node that is away, or only a person or the backup target can provide it."""
+        if self.shape.has_rows and self.world.is_data_in_doubt():
+            return True
+        homes = {one.slot: one.node for one in self.world.processes() if (one.stack, one.role) == (STACK, "web")}
+        return self.shape.has_data and not self.away.isdisjoint(homes.values())
 
     async def history(self, source=SOURCE):
-        """Return the deployments that `stackd history` lists, newest first."""
-        return [one for one in (await self.world.call(HISTORY, HistoryRequest(source=source))).items if one.id]
+        """Return the deployments that `stackd history` lists, newest first, without those of other stacks alone."""
+        listed = await self.world.call(HISTORY, HistoryRequest(source="" if self.shape.is_applied else source))
+        return [one for one in listed.items if one.id and (one.source or STACK in one.stacks)]
 
     # Events
 
@@ -122,20 +146,20 @@ class Run:
                     await check.command_ended(command)
             is_deploying = self._waiting or (self.world.is_deploying() and not self.is_stopped)
             is_busy = self.running("migrate") or (is_deploying and not self.is_paused)
-            serving, (before, quiet) = self.serving(), self._quiet
+            serving, (before, quiet) = [one for one in self.serving() if "crash" not in one.build.kind], self._quiet
             self._quiet = (serving, 0 if is_busy or serving != before else quiet + 1)
 
     async def settle(self, quiet_seconds=QUIET_SECONDS):
         """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""
         if self.is_settled:
             return
-        while self.world.now() < self._busy_until + PATIENCE_SECONDS:
+        while self.world.now() < self._busy_until + PATIENCE_SECONDS + 4 * self.shape.delay:
             if self._quiet[1] >= quiet_seconds and self.world.now() >= self._busy_until:
                 break
             await self.wait(1)
         self.is_settled = True
         for one in reversed(await self.history("") if self._trace else ()):
-            self.log("history:", one.source, self.commits[one.commit].build if one.stacks else "", one.result, one.message)
+            self.log("history:", one.source, *(self.release_of(one) or ())[:1], one.result, one.message)
         for check in self._checks:
             await check.settled()
 
@@ -146,6 +170,7 @@ class Run:
         for name in self.shape.prelude:
             await self.settle()
             await self.perform(Step(name))
+        self.expect_effects_within(40 * (self.shape.has_staging and not self.shape.gate))
         await self.settle()
         assert [one.build for one in self.serving()] == [self.release.build] * self.shape.replicas, self.commands
 

@@ -2,29 +2,30 @@
 
 import asyncio
 import gc
-import json
-import os
 import random
-import traceback
 import zlib
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
-from tests.explore.checks.data import Data
-from tests.explore.checks.restores import Restores
 from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
 from tests.explore.data.migrations import MigratedWorld
 from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
 from tests.explore.data.world import DataWorld
-from tests.explore.operations import OPERATIONS, NotApplicable
+from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
+from tests.explore.processes import call_in_copy, reports_of
+from tests.explore.rare_operations import RARE_OPERATIONS
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
-from tests.explore.shapes import SHAPES
+from tests.explore.shapes import SHAPES, shape_named
 from tests.explore.simulated import SimulatedWorld
 
 LONGEST_DELAY_SECONDS = 16
+
+SPREAD = sum(shape.is_generated for shape in SHAPES.values())
+"""A pair of operations that isn't tried everywhere is tried on one of this many shapes."""
 
 
 class Result(NamedTuple):
@@ -33,13 +34,19 @@ class Result(NamedTuple):
     scenario: str
     violations: dict[str, str]
 
+    @classmethod
+    def of(cls, shape, steps, violations):
+        return cls(" ".join(map(str, (shape.name, *steps))), violations)
+
+
+def violation_for(error):
+    return {f"exception: {type(error).__name__}": repr(error)[:500]}
+
 
 @contextmanager
-def simulation(shape, seed, trace=None, *, checks_invariants=False):
+def simulation(shape, seed, trace=None, *, checks=CHECKS, checks_invariants=False):
     """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
-    kind, checks = (DataWorld, (Data,)) if shape.has_rows else (SimulatedWorld, CHECKS)
-    if shape.migrates_rows:
-        kind, checks = MigratedWorld, (Restores,)
+    kind = MigratedWorld if shape.migrates_rows else DataWorld if shape.has_rows else SimulatedWorld
     world = kind(shape, seed, checks_invariants=checks_invariants)
     run = Run(shape, world, checks, trace)
     world.listener = run.notify
@@ -68,17 +75,19 @@ def simulation(shape, seed, trace=None, *, checks_invariants=False):
 
 def parse_scenario(scenario):
     shape, *steps = scenario.split()
-    if shape not in SHAPES:
-        raise ValueError(f"unknown shape {shape!r}: choose from {', '.join(SHAPES)}")
-    return SHAPES[shape], [Step.parse(one) for one in steps]
+    return shape_named(shape), [Step.parse(one) for one in steps]
 
 
 def replay(scenario, seed=1, trace=None, *, checks_invariants=True):
     """Run one scenario, by default with the simulator's own invariants, and return its violations. Raises NotApplicable."""
     shape, steps = parse_scenario(scenario)
     with simulation(shape, seed, trace, checks_invariants=checks_invariants) as (run, advance):
-        advance(run.play(steps))
-        advance(run.finish())
+        try:
+            advance(run.play(steps))
+            advance(run.finish())
+        except NotApplicable:
+            if not run.violations:
+                raise
         return dict(run.violations)
 
 
@@ -86,7 +95,7 @@ def replay(scenario, seed=1, trace=None, *, checks_invariants=True):
 class Search:
     """All sequences of up to `depth` operations or, with `sample`, that many random ones, which also vary the delays.
 
-    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0.
+    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0. `is_spread` divides the rarer pairs among the shapes.
     """
 
     operations: tuple[str, ...]
@@ -94,33 +103,32 @@ class Search:
     seed: int = 1
     sample: int = 0
     shard: tuple[int, int] = (0, 1)
+    is_spread: bool = False
 
     def results(self, shape):
         """Yield the result of each sequence on a shape."""
-        reader, writer = os.pipe()
+        return (Result(*one) for one in reports_of([partial(self.walk, shape)]))
 
-        def search():
-            os.close(reader)
-            with simulation(shape, self.seed) as (run, advance):
-                gc.disable()  # the processes are short-lived, and a collection would copy every page
-                _Walk(self, run, advance, writer).start()
+    def walk(self, shape, report):
+        """Report the result of each sequence on a shape. Call it in a process of its own."""
+        gc.disable()  # the processes are short-lived, and a collection would copy every page
+        with simulation(shape, self.seed) as (run, advance):
+            _Walk(self, run, advance, report).start()
 
-        child = _fork(search)
-        os.close(writer)
-        try:
-            with open(reader) as lines:
-                yield from (Result(*json.loads(line)) for line in lines)
-        except GeneratorExit:
-            os.waitpid(child, 0)
-            raise
-        _join(child)
+    def includes(self, shape, steps):
+        """Return True if the enumeration tries these steps on this shape. Another seed spreads the pairs differently."""
+        names = {step.name for step in steps}
+        is_common = names <= set(RELEASE_OPERATIONS) if shape.is_generated else names.isdisjoint(RARE_OPERATIONS)
+        if is_common or not self.is_spread or shape.name not in SHAPES:
+            return True
+        return (zlib.crc32(repr(steps).encode()) + self.seed + list(SHAPES).index(shape.name)) % SPREAD == 0
 
 
 class _Walk:
     """The position of one process in the tree of sequences."""
 
-    def __init__(self, search, run, advance, pipe):
-        self._search, self._run, self._advance, self._pipe = search, run, advance, pipe
+    def __init__(self, search, run, advance, report):
+        self._search, self._run, self._advance, self._report = search, run, advance, report
         self._steps = []
 
     def start(self):
@@ -139,19 +147,20 @@ class _Walk:
         """Extend the sequence in a copy of this process, finish it there, and report its result."""
 
         def branch():
+            known = len(self._run.violations)
             try:
                 extend(argument)
                 self._advance(self._run.finish())
             except NotApplicable:
-                return
-            except ChildProcessError:
+                if len(self._run.violations) == known:
+                    return
+            except (ChildProcessError, BrokenPipeError):
                 raise
             except Exception as error:
-                self._run.violations[f"exception: {type(error).__name__}"] = repr(error)[:500]
-            scenario = " ".join(map(str, (self._run.shape.name, *self._steps)))
-            os.write(self._pipe, json.dumps(Result(scenario, self._run.violations)).encode() + b"\n")
+                self._run.violations |= violation_for(error)
+            self._report(Result.of(self._run.shape, self._steps, self._run.violations))
 
-        _join(_fork(branch))
+        call_in_copy(branch)
 
     def _perform(self, step):
         self._steps.append(step)
@@ -162,7 +171,8 @@ class _Walk:
         for delay in (MID_FLIGHT_SECONDS, 0) if len(self._steps) < self._search.depth else ():
             self._advance(self._run.wait(delay) if delay else self._run.settle())
             for name in self._possible():
-                self._branch(self._enumerate, Step(name, delay))
+                if self._search.includes(self._run.shape, (*self._steps, Step(name, delay))):
+                    self._branch(self._enumerate, Step(name, delay))
 
     def _wander(self, number):
         rng = random.Random(f"{self._search.seed}/{self._run.shape.name}/{number}")
@@ -170,21 +180,3 @@ class _Walk:
             delay = rng.choice((0, rng.randint(1, LONGEST_DELAY_SECONDS))) if self._steps else 0
             self._advance(self._run.wait(delay) if delay else self._run.settle())
             self._perform(Step(rng.choice(self._possible()), delay))
-
-
-def _fork(work):
-    if child := os.fork():
-        return child
-    try:
-        work()
-        os._exit(0)
-    except (KeyboardInterrupt, BrokenPipeError, ChildProcessError):
-        pass  # the search was ended, or the cause has been printed
-    except BaseException:
-        traceback.print_exc()
-    os._exit(1)
-
-
-def _join(child):
-    if status := os.waitpid(child, 0)[1]:
-        raise ChildProcessError(f"a process of the search exited with {os.waitstatus_to_exitcode(status)}")

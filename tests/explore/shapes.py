@@ -4,9 +4,13 @@ import json
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from tests.explore.pairwise import covering_rows
+
 STACK, WEB, MIGRATION = "app", "app_web", "app_migrate"
 SOURCE, STAGING = "production", "staging"
+NEIGHBOUR = "blog"
 
+DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
 WINDOW_PERIOD_MINUTES = 2
 """A deployment window is open in the last minute of each such period."""
@@ -32,6 +36,10 @@ class Build(NamedTuple):
     def is_good(self):
         return self.kind == "good"
 
+    @property
+    def outlasts_monitor(self):
+        return self.kind in ("good", "slow-crash")
+
 
 class Release(NamedTuple):
     """What one commit asks for. `worker` is the build of a second service, if there is one."""
@@ -39,10 +47,16 @@ class Release(NamedTuple):
     build: Build
     replicas: int
     worker: Build | None = None
+    worker_name: str = "worker"
+    secret: str = ""
 
     @property
     def is_good(self):
         return self.build.is_good and (self.worker is None or self.worker.is_good)
+
+    @property
+    def outlasts_monitor(self):
+        return self.build.outlasts_monitor and (self.worker is None or self.worker.is_good)
 
 
 @dataclass(frozen=True)
@@ -55,7 +69,16 @@ class Shape:
     one_per_node: bool = False
     order: str = "stop-first"
     failure_action: str = "pause"
+    parallelism: int = 1
+    delay: int = 0
+    monitor: int = DEFAULT_MONITOR_SECONDS
     max_attempts: int = 0
+    dialect: str = "swarm"
+    fills_node: bool = False
+    has_check: bool = True
+    has_volume: bool = False
+    has_neighbour: bool = False
+    is_applied: bool = False
     has_route: bool = False
     has_canary: bool = False
     has_worker: bool = False
@@ -72,12 +95,27 @@ class Shape:
     gate: str = ""
     prelude: tuple[str, ...] = ()
 
+    @property
+    def is_generated(self):
+        return self.name.split(".")[0] == "web"
+
+    @property
+    def has_data(self):
+        return self.has_volume or self.has_rows
+
     def files(self, release, program):
         """Return the files of a commit. `program(role, build)` returns the keys that make a service run that program."""
-        stack = {"services": self.services(release, program)} | (
-            {"volumes": {"data": {}}} if self.has_database or self.has_rows else {}
-        )
-        return {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
+        stack = {"services": self.services(release, program)}
+        if self.has_database or self.has_data:
+            stack["volumes"] = {"data": {}}
+        if self.dialect != "swarm":
+            stack["x-stackd"] = {"dialect": self.dialect}
+            stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
+        if release.secret:
+            stack["secrets"] = {"token": {"file": "./token"}}
+            stack["services"]["web"]["secrets"] = ["token"]
+        secret = {f"{STACK}/token": release.secret} if release.secret else {}
+        return {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())} | secret
 
     def services(self, release, program):
         build, update = release.build, {"progress_deadline": f"{DEADLINE_SECONDS}s"}
@@ -87,9 +125,12 @@ class Shape:
         services = {"web": web}
         if self.has_route:
             web["x-stackd"]["route"] = {"host": "app.test", "port": build.port, "tls": "off"}
-        if self.has_rows:
+        if self.has_data:
             web["volumes"] = ["data:/srv"]
-            web["deploy"]["placement"] = {"constraints": ["node.labels.disk != true", *placement.get("constraints", ())]}
+        if self.fills_node:
+            web["deploy"]["resources"] = {"reservations": {"memory": "9G"}}
+        if self.has_rows:
+            web["deploy"]["placement"]["constraints"].append("node.labels.disk != true")
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.is_declared:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}
@@ -101,7 +142,7 @@ class Shape:
         if self.has_canary:
             web["x-stackd"]["update"] = update | {"canary": {"time": "5s"}}
         if release.worker:
-            services["worker"] = program("worker", release.worker) | {"x-stackd": {"update": update}}
+            services[release.worker_name] = program("worker", release.worker) | {"x-stackd": {"update": update}}
         if self.has_migration:
             services["migrate"] = program("migrate", build) | job
             web["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
@@ -118,11 +159,15 @@ class Shape:
         return services
 
     def _deploy(self, replicas, placement):
+        pace = {"order": self.order, "parallelism": self.parallelism}
+        if self.monitor != DEFAULT_MONITOR_SECONDS:
+            pace["monitor"] = f"{self.monitor}s"
+        placement = {"constraints": ["node.labels.retired != true", *placement.get("constraints", ())]}
         return ({"mode": "global"} if self.is_global else {"replicas": replicas}) | {
             "placement": placement | ({"max_replicas_per_node": 1} if self.one_per_node else {}),
             "restart_policy": {"max_attempts": self.max_attempts},
-            "update_config": {"order": self.order, "failure_action": self.failure_action},
-            "rollback_config": {"order": self.order},
+            "update_config": pace | {"failure_action": self.failure_action, "delay": f"{self.delay}s"},
+            "rollback_config": pace,
         }
 
     def settings(self):
@@ -132,7 +177,70 @@ class Shape:
             rules = {"windows": [{"from": f"00:{minute:02}", "to": f"00:{minute + 1:02}"} for minute in minutes]}
         if self.has_staging:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
+        if self.has_neighbour:
+            rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
+
+
+def _restarted(service):
+    """Ask for the restarts that Compose's dialect doesn't give by default."""
+    deploy = service.get("deploy", {})
+    return service | {"deploy": deploy | {"restart_policy": {"condition": "any"} | deploy.get("restart_policy", {})}}
+
+
+def neighbour_files(program, build, label=""):
+    update = {"progress_deadline": f"{DEADLINE_SECONDS}s"}
+    service = program(NEIGHBOUR, build) | {"deploy": {"labels": {"note": label}}, "x-stackd": {"update": update}}
+    return {f"{NEIGHBOUR}/stack.yaml": json.dumps({"services": {"site": service}})}
+
+
+OPTIONS = {
+    "docker": ("on_docker", True),
+    "compose": ("dialect", "compose"),
+    "start-first": ("order", "start-first"),
+    "no-check": ("has_check", False),
+    "single": ("replicas", 1),
+    "by-two": ("parallelism", 2),
+    "at-once": ("parallelism", 0),
+    "delay": ("delay", 30),
+    "monitor": ("monitor", 8),
+    "rollback": ("failure_action", "rollback"),
+    "continue": ("failure_action", "continue"),
+    "revert": ("reverts", True),
+    "volume": ("has_volume", True),
+    "reserve": ("fills_node", True),
+    "route": ("has_route", True),
+    "apply": ("is_applied", True),
+}
+"""The words in the name of a generated shape, such as `web.docker.start-first`, and the field that each sets."""
+
+MASKS = {
+    OPTIONS["single"]: ("parallelism", "delay"),
+    OPTIONS["at-once"]: ("delay",),
+    OPTIONS["volume"]: ("order",),
+    OPTIONS["reserve"]: ("order",),
+    OPTIONS["continue"]: ("order", "parallelism", "monitor"),
+}
+"""The values that hide the effect of other fields."""
+
+
+def _generate():
+    values = {}
+    for field, value in OPTIONS.values():
+        values.setdefault(field, [getattr(Shape, field)]).append(value)
+    for row in covering_rows(values, MASKS):
+        yield Shape(".".join(("web", *(word for word, item in OPTIONS.items() if item in row.items()))), **row)
+
+
+def shape_named(name):
+    """Return a listed shape, or `web` with any options. Raises ValueError."""
+    if listed := SHAPES.get(name) or TWIN_SHAPES.get(name):
+        return listed
+    first, *words = name.split(".")
+    if first != "web" or not set(words) <= OPTIONS.keys():
+        names = ", ".join(one.name for one in (SHAPES | TWIN_SHAPES).values() if not one.is_generated)
+        raise ValueError(f"unknown shape {name!r}: choose from {names}, or web followed by any of .{' .'.join(OPTIONS)}")
+    return Shape(name, **dict(OPTIONS[word] for word in words))
 
 
 SHAPES = {
@@ -153,8 +261,21 @@ SHAPES = {
         Shape("declared", replicas=1, has_rows=True, is_declared=True, prelude=("add-target", "back-up", "export")),
         Shape("migrated", replicas=1, has_rows=True, migrates_rows=True, reverts=True, prelude=("add-target", "good")),
         Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
+        *_generate(),
     )
 }
+
+TWIN_SHAPES = {
+    name: Shape(name, replicas=1, has_neighbour=True, **options)
+    for name, options in {
+        "twin": {},
+        "twin-rollback": {"failure_action": "rollback"},
+        "twin-revert": {"reverts": True, "has_migration": True},
+        "twin-staged": {"has_staging": True},
+        "twin-applied": {"reverts": True, "is_applied": True},
+    }.items()
+}
+"""The shapes that have a second stack. Their settings meet the conditions of guarantee 10."""
 
 MAIN_SHAPES = ("stop-first", "start-first", "pipeline")
 """The shapes on which sequences of more than two operations are enumerated."""

@@ -11,11 +11,12 @@ from unittest import mock
 
 import msgspec
 
+from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.admit.inputs import UpdateNode
+from stackd.engine.admit.inputs import RemoveNode, UpdateNode
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.tag_lookups import TagLookup
@@ -35,7 +36,7 @@ from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
 from tests.explore import virtual_cli
-from tests.explore.shapes import Build
+from tests.explore.shapes import NEIGHBOUR, Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
 from tests.support.builders.planned_source import text_tree
 
@@ -119,6 +120,7 @@ class SimulatedWorld:
         self._shape = shape
         self._git = MemoryRepository()
         self._processes = {}
+        self._broken_until = {}
         self._tasks = []
         self._manager = self.cluster.managers[0]
         self._manager.controllers = self._wire_manager
@@ -191,7 +193,7 @@ class SimulatedWorld:
         if any(isinstance(row, Service) for row in changes.puts) or any(table == "services" for table, _ in changes.deletes):
             view, before = writer.view, self.definitions
             self.definitions = {
-                one.name: Definition(_parse_image(view.specs.get(one.spec).spec.container.image)[1], one.settings.replicas)
+                one.name: _definition(view.specs.get(one.spec).spec.container, one.settings)
                 for one in view.services.values()
                 if not one.is_shutting_down
             }
@@ -236,6 +238,10 @@ class SimulatedWorld:
     def push(self, files):
         return self._git.push(files)
 
+    async def sync(self, source):
+        """Make a source read its branch, as a webhook does."""
+        await self.call(SYNC, SyncRequest(source=source))
+
     async def start(self, *arguments):
         command = Command(arguments)
         self._tasks.append(self._group.create_task(virtual_cli.run_command(command, self)))
@@ -264,7 +270,7 @@ class SimulatedWorld:
     # Hosts
 
     def program(self, role, build):
-        has_check = role in ("web", "worker", "db")
+        has_check = role in ("worker", "db", NEIGHBOUR) or (role == "web" and self._shape.has_check)
         return {"image": f"{role}:{build}"} | ({"healthcheck": {"test": ["CMD", "true"]}} if has_check else {})
 
     def _is_late(self, image):
@@ -284,15 +290,32 @@ class SimulatedWorld:
             return ImageBehaviour(exits_after=1, exit_code=int(any(one.build.kind == "wrong" for one in running)))
         if role == "cron":
             return ImageBehaviour(exits_after=1)
-        if lifetime := {"crash": 1, "sick": UNHEALTHY_SECONDS}.get(build.kind):
+        shape, has_check = self._shape, role != "web" or self._shape.has_check
+        if build.kind == "crash":
+            return ImageBehaviour(start_seconds=_NEVER * has_check, exits_after=1, exit_code=1)
+        if build.kind == "sick":
+            lifetime = UNHEALTHY_SECONDS if shape.dialect == "swarm" else None
             return ImageBehaviour(start_seconds=_NEVER, exits_after=lifetime, exit_code=1)
-        lag = 3 * self._shape.on_docker
-        healthy = ImageBehaviour(start_seconds=HEALTHY_SECONDS, regular_check_seconds=lag)
-        return replace(healthy, exits_after=HEALTHY_SECONDS + lag + 4, exit_code=1) if build.kind == "late-crash" else healthy
+        start, lag = HEALTHY_SECONDS * has_check, 3 * shape.on_docker * has_check
+        watched = start + lag + shape.monitor
+        lifetime = {"late-crash": watched - 1, "slow-crash": watched + 1}.get(build.kind)
+        return ImageBehaviour(start_seconds=start, regular_check_seconds=lag, exits_after=lifetime, exit_code=1)
+
+    def break_programs(self, role, seconds):
+        """Kill the running processes of a role, and for `seconds` each new process of the same builds."""
+        for process in self.processes():
+            if process.role == role and process.exit_code is None:
+                self._broken_until[role, process.build] = self.now() + seconds
+                self.kill(process)
 
     def _on_start(self, host, container):
-        stack, healthy_at = container.slot.partition("_")[0], container.healthy_at
-        process = Process(stack, *_parse_image(container.image), self._hosts.index(host), healthy_at)
+        role, build = _parse_image(container.image)
+        if is_broken := self.now() < self._broken_until.get((role, build), 0):
+            container.healthy_at += _NEVER * ("healthcheck" in self.program(role, build))
+            self._loop.call_later(1, host.end, container, 137)
+        healthy_at = math.inf if is_broken or build.kind == "crash" else container.healthy_at
+        process = Process(container.slot.partition("_")[0], role, build, self._hosts.index(host), healthy_at)
+        process.slot, process.secret = container.slot, b"".join(container.secrets).decode()
         self._processes[container.task_id] = process
         self.listener("started", process)
 
@@ -311,10 +334,17 @@ class SimulatedWorld:
         host.end(next(host.containers[task] for task, one in self._processes.items() if one is process), 137)
 
     async def set_drained(self, node, is_drained):
-        state = Availability.DRAIN if is_drained else Availability.ACTIVE
-        await self._manager.writer.execute(
-            UpdateNode(id=self.cluster.nodes[node].id, availability=state, principal=_USER.principal)
-        )
+        await self.update_node(node, availability=Availability.DRAIN if is_drained else Availability.ACTIVE)
+
+    async def update_node(self, node, **changes):
+        await self._manager.writer.execute(UpdateNode(id=self.cluster.nodes[node].id, principal=_USER.principal, **changes))
+
+    async def remove_node(self, node):
+        await self._manager.writer.execute(RemoveNode(id=self.cluster.nodes[node].id, principal=_USER.principal, force=True))
+
+    def cut_off(self, node, seconds):
+        self.cluster.nodes[node].cut_off(True)
+        self._loop.call_later(seconds, self.cluster.nodes[node].cut_off, False)
 
     async def set_powered(self, node, is_powered):
         if is_powered:
@@ -322,6 +352,10 @@ class SimulatedWorld:
         else:
             await self.cluster.kill_agent(self.cluster.nodes[node])
             self.cluster.nodes[node].reboot()
+
+
+def _definition(container, settings):
+    return Definition(_parse_image(container.image)[1], settings.replicas, tuple(one.digest for one in container.secrets))
 
 
 def _parse_image(image):

@@ -1,4 +1,4 @@
-"""A cluster as users and hosts see it. Operations use only this interface, so they also run on real daemons."""
+"""A cluster as users and hosts see it. The basic operations use only this interface, so they run on real daemons too."""
 
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -22,6 +22,8 @@ class Process:
     node: int
     healthy_at: float
     exit_code: int | None = None
+    slot: str = ""
+    secret: str = ""
 
     def __str__(self):
         return f"{self.stack}_{self.role} {self.build} on node {self.node}"
@@ -32,6 +34,7 @@ class Definition(NamedTuple):
 
     build: Build
     replicas: int
+    secrets: tuple = ()
 
 
 @dataclass

@@ -1,14 +1,17 @@
 """The checks of the guarantees. They read what hosts run and what clients are told, and use none of the engine's judgements.
 
-Every exception that a check makes is a condition in docs/reference/guarantees.md.
+Every exception that a check makes goes through `Check.exempt`, and quotes its condition from the manual.
 """
 
 from tests.explore.checks.availability import Availability
 from tests.explore.checks.corrections import Corrections
+from tests.explore.checks.data import Data
 from tests.explore.checks.gates import Gates, Previews
 from tests.explore.checks.migrations import Migrations
+from tests.explore.checks.restores import Restores
 from tests.explore.checks.results import Results
 from tests.explore.checks.rollbacks import Rollbacks
 from tests.explore.checks.stops import Stops
 
-CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops)
+CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops, Restores, Data)
+"""`Restores` comes before `Data`, which accepts the rows that a database starts on."""

@@ -1,5 +1,7 @@
 """Guarantee 2: failed releases cost at most `parallelism` serving replicas in all, and none with start-first or a canary."""
 
+import math
+
 from tests.explore.checks.check import KILLED, Check
 from tests.explore.shapes import STACK
 
@@ -9,7 +11,6 @@ class Availability(Check):
 
     def __init__(self, run):
         super().__init__(run)
-        self._allowance = int(self.shape.order == "stop-first")
         self._replicas = self.shape.replicas
         """The lowest number of replicas that any commit has asked for."""
         self._taken = 0
@@ -22,39 +23,58 @@ class Availability(Check):
         self._replicas = min(self._replicas, release.replicas)
 
     def node_left(self, node):
-        if self.shape.order == "stop-first":
+        if self._stops_first() or not self.exempt(self.run.is_doing("drain", "drain-each"), "is drained stop-first"):
             self._evicted += [one for one in self.run.running("web") if one.node == node]
+
+    def _stops_first(self):
+        shape = self.shape
+        return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "Start-first needs room for both")
+
+    def _has_failed(self):
+        return not all(one.is_good for one in self.run.commits.values())
+
+    def _allowance(self):
+        """Return how many replicas the releases so far may cost."""
+        shape, batch = self.shape, self.shape.parallelism or math.inf
+        if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
+            return math.inf
+        if self.exempt(self.run.has_done("slow-crash"), "The failure must show"):
+            return batch if shape.delay else math.inf
+        return batch if self._stops_first() else 0
 
     def _serving(self):
         return sum(one.build.is_good or not self.shape.has_canary for one in self.run.serving())
 
     def exited(self, process):
-        if (process.stack, process.role) != (STACK, "web") or process.healthy_at > self.world.now():
-            return
-        if self.run.is_stopped or process.exit_code == KILLED or process in self._evicted:
-            self._taken += 1
-        else:
-            needed = self._replicas - self._allowance - self._taken
-            self.require(self._serving() >= needed, "too many serving replicas are stopped", process)
+        if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now():
+            is_taken = process.exit_code == KILLED or process in self._evicted
+            if self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
+                self._taken += 1
+            else:
+                needed = self._replicas - self._allowance() - self._taken
+                self.require(self._serving() >= needed, "too many serving replicas are stopped", process)
 
     def routes_changed(self):
         for process, port in self.world.backends().values():
             self.require(port == process.build.port, "requests go to the wrong port", process, port)
 
     def step_began(self, step):
-        if step.name == "start":
+        if self.exempt(step.name == "start", "a stopped service has no old replicas to keep"):
             self._is_unprotected = True
 
     async def settled(self):
-        if self.run.is_stopped:
+        if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return
-        if self._is_unprotected and not all(one.is_good for one in self.run.commits.values()):
+        if self.exempt(self._is_unprotected and self._has_failed(), "a stopped service has no old replicas to keep"):
             return
         self._is_unprotected = False
-        serving, placeable = self._serving(), self.run.placeable(self._replicas)
+        serving, placeable = self._serving(), self.exempt(self.run.placeable(self._replicas), "If a replica has no node")
         self._taken = min(self._taken, self._replicas - placeable)
-        has_failed = self.run.is_paused or not all(one.is_good for one in self.run.commits.values())
-        self.require(serving >= placeable - self._allowance * has_failed, "too few replicas serve in the end", serving)
+        is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "A pause or a rollback stops it")
+        needed = placeable - (self._allowance() if is_unfinished else 0)
+        self.require(serving >= needed, "too few replicas serve in the end", serving)
         if self.shape.has_route:
             routed = [process for process, _ in self.world.backends().values()]
-            self.require(all(one in routed for one in self.run.serving()), "a serving replica gets no requests")
+            self.require(
+                all(one in routed for one in self.run.serving() if one.build.is_good), "a serving replica gets no requests"
+            )

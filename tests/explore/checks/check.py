@@ -22,14 +22,40 @@ class Check:
             self.run.violations.setdefault(rule, ", ".join(map(str, details)))
             self.run.log("VIOLATED", rule, *details)
 
+    @staticmethod
+    def exempt(extent, condition, page="reference/guarantees.md"):
+        """Return `extent`, which says whether or how far the words `condition` in the manual weaken the guarantee now.
+
+        test_exemptions.py looks the words up, and rejects exceptions that bypass this method.
+        """
+        return extent
+
+    def is_stopped(self):
+        return self.exempt(self.run.is_stopped, "A stopped stack stores commits, but runs nothing")
+
+    def awaits_data(self):
+        return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
+
+    def seems_to_work(self, version):
+        """Return True for a good build or release, and for one that crashes too late to be told from a good one."""
+        return version.is_good or self.exempt(
+            version.outlasts_monitor, "A version has worked once it has stayed ready for `monitor`"
+        )
+
     def step_began(self, step): ...
+
+    def requested_again(self):
+        """Observe an explicit deployment of unchanged files."""
 
     def committed(self, release): ...
 
     def approved(self, release): ...
 
     def rolling_back(self, release):
-        """Observe the target that `stackd rollback` has chosen."""
+        """Observe the target that `stackd rollback` has chosen, or None if the command alone knows it."""
+
+    def refused(self, message):
+        """Observe that stackd has refused the current step."""
 
     def previewed(self, services):
         """Observe the names of the services that the next command says it will change."""

@@ -1,6 +1,9 @@
 """Guarantee 3: a corrected file takes effect on every replica that has a node, whatever state the service is in."""
 
 from tests.explore.checks.check import Check
+from tests.explore.shapes import STACK
+
+ROLLBACKS = ("rollback", "stack-rollback", "service-rollback", "undo", "undo-failing-over")
 
 
 class Corrections(Check):
@@ -12,33 +15,44 @@ class Corrections(Check):
         """The release that must be in effect once the cluster has settled."""
 
     def step_began(self, step):
-        if step.name in ("rollback", "service-rollback", "pause", "kill-task"):
+        if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
+            self._due = None
+        if self.exempt(step.name in ("kill-task", "outage", "lose-disk", "reset-disk"), "one of its new tasks is killed"):
             self._due = None
 
     def node_left(self, node):
-        if self.run.running("migrate"):
+        if self.exempt(any(one.node == node for one in self.run.running("migrate")), "its migration loses its node"):
             self._due = None
 
     def committed(self, release):
-        self._due = release if not self.shape.gate or self.run.steps[-1].name == "correct" else None
+        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
+        self._due = None if is_gated else release
 
     def approved(self, release):
         self._due = release
 
     async def settled(self):
-        if self.run.is_stopped:
-            return  # the release is due after the start
-        run, (release, self._due) = self.run, (self._due, None)
-        if release is None or not release.is_good:
-            return
-        builds, placeable = [one.build for one in run.serving()], run.placeable(release.replicas)
+        if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
+            return  # the release stays due
+        release, self._due = self._due, None
+        if release and release.is_good:
+            await self._check_effect(release)
+
+    async def _check_effect(self, release):
+        run = self.run
+        builds = [one.build for one in run.serving()]
+        placeable = self.exempt(run.placeable(release.replicas), "every replica that has a node")
         self.require(builds == [release.build] * placeable, "a good release doesn't reach every replica", *builds)
         self.require(run.running("web") == run.serving(), "a broken replica remains", *run.running("web"))
+        self.require(all(one.secret == release.secret for one in run.serving()), "a replica has an old secret")
         workers = [one.build for one in run.running("worker")]
         self.require(workers == [release.worker] * bool(release.worker), "a service isn't added or removed", *workers)
+        names = {one.slot.partition(".")[0] for one in run.running("worker")}
+        self.require(names <= {f"{STACK}_{release.worker_name}"}, "a service keeps its old name", *names)
         if self.shape.has_schedule:
             last = [one.build for one in self.world.processes() if one.role == "cron"][-1:]
             self.require(last == [release.build], "a scheduled job doesn't run the good release", *last)
-        if builds == [release.build] * (placeable if self.shape.is_global else release.replicas):
+        is_short = placeable < release.replicas and not self.shape.is_global
+        if not self.exempt(is_short, "the deployment doesn't converge"):
             latest = (await run.history())[0]
             self.require(latest.result == "converged", "a release that works hasn't converged", latest.result, latest.message)

@@ -4,12 +4,21 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.snapshots import CONSISTENT_TAG
 from tests.explore.checks.check import Check
+from tests.explore.shapes import STACK
 
 
 class Data(Check):
     guarantee = 7
 
+    @staticmethod
+    def applies_to(shape):
+        return shape.has_rows
+
     def started(self, process):
+        if (process.stack, process.role) == (STACK, "web"):
+            self._check_rows(process)
+
+    def _check_rows(self, process):
         world, rows = self.world, self.world.rows_on(process.node)
         self.require(len(self.run.running("web")) == 1, "the database runs twice", *self.run.running("web"))
         if rows != world.written:
@@ -23,12 +32,14 @@ class Data(Check):
             self.require(is_own or CONSISTENT_TAG not in gone.snapshot.tags, "expired another history", gone.snapshot)
         status = await self.world.call(STATUS, Empty())
         self.require(self.run.running("web") or status.health != "healthy", "healthy without a database")
-        steps = [step.name for step in self.run.steps]
-        if self.run.shape.is_declared and "export" in steps and set(steps) <= _NEED_NO_PERSON:
+        is_disturbed = self.exempt({step.name for step in self.run.steps} - _NEED_NO_PERSON, "without being told to")
+        if self.world.cluster_files and not is_disturbed:
             self.require(self.run.serving(), "not back without a person", *(one.why for one in status.problems))
             for command in (one for one in self.run.commands[-1:] if one.arguments[:2] == ("cluster", "init")):
                 self.require(command.exit_code == 0, "the rebuild reports a failure", command.output)
-        if {step.name for step in self.run.steps}.isdisjoint(_DISASTERS):
+        if not self.exempt(
+            self.run.has_done(*_DISASTERS), "When a disk disagrees with the cluster", "guides/volumes-and-backups.md"
+        ):
             disputes = [one.what for one in status.problems if one.code == "volume.disputed"]
             self.require(not disputes, "disputed without a cause", *disputes)
 

@@ -12,6 +12,7 @@ class Gates(Check):
         super().__init__(run)
         self._admitted = []
         """The releases that have passed the gate, and those to which a user has rolled back."""
+        self._ever_admitted = []
         self._migrations = set()
         """The builds that have passed the gate since their migration last completed."""
         self._is_held = False
@@ -23,6 +24,7 @@ class Gates(Check):
 
     def _admit(self, release):
         self._admitted.append(release)
+        self._ever_admitted.append(release)
         self._migrations.add(release.build)
 
     def _admit_if_open(self):
@@ -39,15 +41,20 @@ class Gates(Check):
 
     def rolling_back(self, release):
         self._is_held = True
-        self._admitted.append(release)
+        self._admitted += [release] if release else self._ever_admitted
 
     def redefined(self, service, before, after):
         self._admit_if_open()
-        if service == WEB and self.run.steps[-1].name != "service-rollback":
+        if service == WEB and not self.exempt(
+            self.run.is_doing("service-rollback"), "Rollbacks, automatic reverts and repairs"
+        ):
             allowed = [(one.build, one.replicas) for one in self._admitted]
-            self.require(after in allowed, "a service changes ahead of its gate", service, after)
-        elif service == f"{STACK}_worker":
-            self.require((after and after.build) == self._admitted[-1].worker, "a service changes ahead of its gate", service)
+            self.require(after and after[:2] in allowed, "a service changes ahead of its gate", service, after)
+        elif service.startswith(f"{STACK}_worker"):
+            is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Rollbacks, automatic reverts and repairs")
+            releases = self._admitted if is_undone else self._admitted[-1:]
+            allowed = [one.worker if service == f"{STACK}_{one.worker_name}" else None for one in releases]
+            self.require((after and after.build) in allowed, "a service changes ahead of its gate", service)
 
     def started(self, process):
         self._admit_if_open()
@@ -79,7 +86,11 @@ class Previews(Check):
         self._was_idle = not self.world.is_deploying()
 
     async def settled(self):
-        if self._announced is None or not self._was_idle or self.run.commands[-1].exit_code != 0:
+        if self._announced is not None:
+            self._compare()
+
+    def _compare(self):
+        if self.exempt(not self._was_idle or self.run.commands[-1].exit_code != 0, "an unfinished deployment, or a failure"):
             return
         before, after = self._before, self.world.definitions
         changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}

@@ -1,63 +1,61 @@
 """Guarantee 7 for a database with `before_update`, and the promises of `rollback --with-data` and `rehearse`."""
 
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG
-from tests.explore.checks.check import STOPPED
-from tests.explore.checks.data import Data
+from tests.explore.checks.check import Check
 from tests.explore.data.world import VOLUME
 from tests.explore.shapes import STACK
 from tests.explore.world import NODES
 
-_HARMLESS = {
-    *("install", "add-target", "back-up", "good", "correct", "break-data", "new-leader", "release-failing-over", "skip-backup"),
-    *("undo", "undo-failing-over", "cancel-undo", "rehearse", "rehearse-bad", "rehearse-failing-over"),
-}
 
+class Restores(Check):
+    guarantee = 7
 
-class Restores(Data):
     def __init__(self, run):
         super().__init__(run)
         self._builds = {0}
         self._former_clients = []
 
-    def _steps(self):
-        return {step.name for step in self.run.steps}
+    @staticmethod
+    def applies_to(shape):
+        return shape.migrates_rows
 
     def _snapshots(self):
         return [*self.world.target.stored.values(), *(gone for gone, _ in self.world.target.forgotten)]
 
     def started(self, process):
-        world, number = self.world, process.build.number
+        world = self.world
         if process.stack != STACK:
             self.require(VOLUME not in world.mounted, "a rehearsal mounts the original")
             for rows in (world.disk(process.node)[name].rows for name in world.mounted):
                 self.require(any(rows == one.rows for one in self._snapshots()), "a rehearsal runs on no snapshot", process)
-            return
-        if number not in self._builds and self._steps() <= _HARMLESS - {"skip-backup"}:
+        else:
+            self._check_own_start(process)
+
+    def _check_own_start(self, process):
+        world, number = self.world, process.build.number
+        if number not in self._builds and not self.exempt(
+            self.run.has_done("skip-backup"), "stackd backup skip", "guides/migrations-and-drills.md"
+        ):
             saved = (_migrations(one.rows) for one in world.target.stored.values() if BEFORE_UPDATE_TAG in one.snapshot.tags)
             self.require(_migrations(world.written) in saved, "a new build starts without a snapshot", process)
         self._builds.add(number)
-        if process.role != "web":
-            return
-        if world.rows_on(process.node) != world.written and self._steps() <= _HARMLESS:
+        if process.role == "web" and world.written != world.rows_on(process.node) == world.undone_to:
             self.require(all(one.exit_code is not None for one in self._former_clients), "a client has outlived its data")
             self.require(world.written in (one.rows for one in world.disk(process.node).values()), "the replaced data is lost")
-        super().started(process)
 
     def exited(self, process):
         if (process.stack, process.role) == (STACK, "web"):
             self._former_clients = self.run.running("client")
-        if (process.stack, process.role) == (STACK, "migrate") and self._steps() <= _HARMLESS:
-            self.require(process.exit_code != STOPPED, "a migration was interrupted", process)
 
     async def command_ended(self, command):
         self.require(command.exit_code or "bad" not in command.arguments, "a bad migration passes its rehearsal")
-        if command.arguments[0] == "rollback" and self._steps() <= _HARMLESS and not any(one.delay for one in self.run.steps):
+        is_overtaken = self.exempt(self.run.steps[-1].delay, "is rolled back or is superseded")
+        if "--with-data" in command.arguments and not is_overtaken and not self.awaits_data():
             self.require(command.exit_code == 0, "an undisturbed rollback fails", command.output)
 
     async def settled(self):
-        await super().settled()
         self.require({one.snapshot.volume for one in self._snapshots()} <= {VOLUME}, "a rehearsal has written a backup")
-        if self._steps() <= _HARMLESS:
+        if not (self.is_stopped() or self.awaits_data()):
             left = [name for node in NODES for name in self.world.disk(node) if not name.startswith(VOLUME)]
             left += [one for one in self.world.processes() if one.exit_code is None and one.stack != STACK]
             self.require(not left, "a rehearsal leaves something behind", *left)

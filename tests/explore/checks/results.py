@@ -14,20 +14,27 @@ class Results(Check):
     guarantee = 1
 
     async def command_ended(self, command):
-        if not command.revision:
-            return
-        history = await self.run.history("")
-        place, ours = next((place, one) for place, one in enumerate(history) if one.id == command.revision)
-        is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in history[:place])
+        history = await self.run.history("") if command.revision else ()
+        for place, ours in enumerate(history):
+            if ours.id == command.revision:
+                self._check_exit_code(command, ours, history[:place])
+
+    def _check_exit_code(self, command, ours, later):
+        is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in later)
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
-        if ours.result == "rolling" and any(step.name in ("pause", "stop") for step in self.run.steps):
-            expected = EXIT_CODES["failed"]  # the command doesn't wait for a person
+        if ours.result == "rolling" and self.exempt(
+            self.run.has_done("pause", "stop"), "the command stops waiting and exits with 5"
+        ):
+            expected = EXIT_CODES["failed"]
         self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
+
+    def _may_wait(self):
+        return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
 
     async def settled(self):
         run, history = self.run, await self.run.history("")
-        if not run.is_paused:
-            self.require(run.is_stopped or all(one.result != "rolling" for one in history), "a deployment never ends")
+        if not self._may_wait():
+            self.require(self.is_stopped() or all(one.result != "rolling" for one in history), "a deployment never ends")
             waiting = [one for one in run.commands if one.exit_code is None]
             self.require(not waiting, "a command never ends", *waiting)
         for source in (await self.world.call(SOURCES, Empty())).items:
@@ -35,10 +42,13 @@ class Results(Check):
             self.require(source.state == latest.result, "status and history disagree", source.state, latest.result)
         served = {one.build for one in self.world.processes() if one.role == "web" and one.healthy_at <= self.world.now()}
         for one in history:
-            if one.result == "converged" and one.source == SOURCE and not one.left:
-                release = run.commits[one.commit]
-                self.require(release.is_good and release.build in served, "a release converged without working", release)
-        await self._check_commits(served)
+            if one.result == "converged" and one.source in (SOURCE, "") and not one.left:
+                release = run.release_of(one)
+                self.require(
+                    self.seems_to_work(release) and release.build in served, "a release converged without working", release
+                )
+        if not self.shape.is_applied:
+            await self._check_commits(served)
 
     async def _check_commits(self, served):
         """Check what `sync --commit` would report for each commit."""
@@ -47,5 +57,9 @@ class Results(Check):
             result = await self.world.call(COMMIT_RESULT, CommitResultRequest(source=SOURCE, commit=commit))
             if result.state == "converged":
                 deployed = run.commits[result.included_in or commit]
-                self.require(deployed.is_good and deployed.build in served, "a commit succeeds without working", release)
-            self.require(run.awaits_user or result.state != "rolling", "a commit never gets a result", release)
+                self.require(
+                    self.seems_to_work(deployed) and deployed.build in served, "a commit succeeds without working", release
+                )
+            self.require(
+                result.state != "rolling" or self._may_wait() or self.is_stopped(), "a commit never gets a result", release
+            )

@@ -15,38 +15,66 @@ class Rollbacks(Check):
         """The build at the latest `stackd start`, which is no update and has no failure action."""
         self._undone = None
         """The build that the latest `service rollback` has left. Repeating the command returns to it."""
+        self._last_working = None
+        """The build that all replicas ran when the cluster last settled, unless another one may have worked since."""
 
     def _has_worked(self, build):
         ran = (one for one in self.world.processes() if (one.stack, one.role, one.build) == (STACK, "web", build))
-        return build.is_good and any(one.healthy_at <= self.world.now() for one in ran)
+        return self.seems_to_work(build) and any(one.healthy_at <= self.world.now() for one in ran)
 
     def committed(self, release):
         self._requested.add(release.build)
 
+    def requested_again(self):
+        self._requested.add(self.run.release.build)
+
+    def started(self, process):
+        if (
+            (process.stack, process.role) == (STACK, "web")
+            and process.build != self._last_working
+            and self.seems_to_work(process.build)
+        ):
+            self._last_working = None
+
     def step_began(self, step):
-        if step.name == "start" and not self.shape.reverts:
+        if self.exempt(step.name == "start" and not self.shape.reverts, "`stackd start` is no rolling update"):
             self._started = self.world.definitions[WEB].build
-        if step.name == "new-leader":  # its first sync repairs drift
+        if self.exempt(step.name == "new-leader", "repairs of manual changes"):  # by its first sync
             self._requested.add(self.run.release.build)
 
     def rolling_back(self, release):
-        self.require(release.is_good and self._has_worked(release.build), "`rollback` chooses a bad revision", release)
+        if release:
+            self.require(
+                self.seems_to_work(release) and self._has_worked(release.build), "`rollback` chooses a bad revision", release
+            )
+
+    def refused(self, message):
+        if self.exempt(not self.run.is_doing("rollback", "stack-rollback", "service-rollback"), "This holds for"):
+            return
+        if not (self.is_stopped() or self.awaits_data()):
+            self.require(self.seems_to_work(self.world.definitions[WEB].build), "a bad release can't be rolled back", message)
 
     def redefined(self, service, before, after):
-        if service != WEB or not before or before.build == after.build:
-            return
-        is_manual = self.run.steps[-1].name == "service-rollback"
+        if service == WEB and before and after and before.build != after.build:
+            self._check_change(before, after)
+
+    def _check_change(self, before, after):
+        is_manual = self.exempt(self.run.is_doing("service-rollback"), "A second `service rollback` undoes the first")
         is_wanted = after.build in self._requested or (is_manual and after.build == self._undone)
         self.require(is_wanted or self._has_worked(after.build), "a service returns to a build that never worked", after.build)
+        if not is_wanted and self._last_working and not self.seems_to_work(before.build):
+            self.require(after.build == self._last_working, "a rollback skips the last build that worked", after.build)
         self._requested.discard(after.build)
         if before.build != self.run.release.build:
             self._requested.discard(before.build)
         self._undone = before.build if is_manual else None
 
     async def settled(self):
-        if self.run.is_stopped:
-            return  # a release can fail only after the start
+        if self.is_stopped() or self.awaits_data():
+            return
+        build, latest = self.world.definitions[WEB].build, (await self.run.history())[0]
+        if build.is_good and latest.result == "converged" and self.run.release_of(latest).build == build:
+            self._last_working = build
         is_automatic = self.shape.reverts or self.shape.failure_action == "rollback"
-        if is_automatic and not self.run.is_paused:
-            build = self.world.definitions[WEB].build
-            self.require(build.is_good or build == self._started, "a failed release isn't rolled back", build)
+        if is_automatic and not self.exempt(self.run.is_paused, "After `service pause`, the deployment stays `rolling`"):
+            self.require(self.seems_to_work(build) or build == self._started, "a failed release isn't rolled back", build)

@@ -8,8 +8,8 @@ class Stops(Check):
     guarantee = 6
 
     def started(self, process):
-        self.require(not (self.run.is_stopped and process.stack == STACK), "a stopped stack starts a task", process)
+        self.require(not (self.is_stopped() and process.stack == STACK), "a stopped stack starts a task", process)
 
     async def settled(self):
         running = [one for one in self.world.processes() if one.stack == STACK and one.exit_code is None]
-        self.require(not (self.run.is_stopped and running), "a stopped stack keeps a task", *running)
+        self.require(not (self.is_stopped() and running), "a stopped stack keeps a task", *running)

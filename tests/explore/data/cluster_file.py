@@ -74,6 +74,7 @@ async def rebuild(run, phases=()):
     await world.rebuild(keeps_disks=False)
     run.drained.clear()
     run.lost.clear()
+    run.is_stopped = False
     await world.cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     for node in NODES:
         await world.set_powered(node, True)

@@ -27,6 +27,8 @@ class MigratedWorld(DataWorld):
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
         self.mounted = ()
+        self.undone_to = None
+        """The rows that the latest `rollback --with-data` has asked for."""
         self.branches = self._git.branches
         for host in self._hosts:
             features = (*host.description.features, "log:json-file")
@@ -108,6 +110,7 @@ async def roll_back_with_data(run):
     except (NotFound, Refused) as error:
         raise NotApplicable(error.message) from error
     rows = run.world.target.stored[preview.volumes[0].snapshot].rows
+    run.world.undone_to = rows
     run.world.permitted.append(rows.__eq__)
     await run.stackd("rollback", "--with-data", "--yes", *NO_TIMEOUT)
     return rows

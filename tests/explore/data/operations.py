@@ -147,10 +147,12 @@ async def cut_target(run):
 @data_operation("save-cluster", lambda run: run.world.saved_log or not run.world.target.era)
 async def save_cluster(run):
     run.world.save_state()
+    run.world.saved_as_stopped = run.is_stopped
 
 
 @data_operation("restore-cluster", lambda run: run.world.saved_log)
 async def restore_cluster(run):
+    run.is_stopped = run.world.saved_as_stopped
     await run.world.restore_state()
     run.drained.clear()
     run.expect_effects_within(40)
@@ -162,6 +164,7 @@ async def rebuild(run, keeps_disks):
     await run.world.cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     run.drained.clear()
     run.lost.clear()
+    run.is_stopped = False
     for node in NODES:
         await run.world.set_powered(node, True)
     await run.wait(2)

@@ -21,6 +21,7 @@ from stackd.raft.ensemble import Ensemble
 from stackd.simulation.cluster import PACE
 from stackd.simulation.host import MemoryTaskStates
 from tests.explore.data.storage import MemoryTarget
+from tests.explore.shapes import STACK
 from tests.explore.simulated import SimulatedWorld
 from tests.support.builders.managed_cluster import RECOVERY_KEY
 
@@ -40,6 +41,7 @@ class DataWorld(SimulatedWorld):
         self.written, self.permitted = (), []
         self.saved_log, self.saved_disks = None, []
         self.cluster_files = self._git.cluster_files
+        self.saved_as_stopped = False
         self._log = {}
 
     @asynccontextmanager
@@ -77,6 +79,16 @@ class DataWorld(SimulatedWorld):
 
     def rows_on(self, node):
         return self.disk(node)[VOLUME].rows if VOLUME in self.disk(node) else ()
+
+    def is_data_in_doubt(self):
+        """Return True if the database's rows are lost, released or disputed, or its snapshot can't be made."""
+        started = [one for one in self.processes() if (one.stack, one.role) == (STACK, "web")]
+        if not started or (self._shape.migrates_rows and not self.target.is_reachable):
+            return True
+        if started[-1].exit_code is None:
+            return self.target.era > 0 and sum(VOLUME in host.volumes for host in self._hosts) > 1
+        is_released = any(permits(()) for permits in self.permitted)
+        return self.target.era > 0 or is_released or self.rows_on(started[-1].node) != self.written
 
     async def _write_rows(self):
         for number in count(1):

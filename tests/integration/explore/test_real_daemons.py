@@ -6,7 +6,9 @@ import random
 import pytest
 
 from tests.explore.data.operations import DATA_OPERATIONS
+from tests.explore.neighbours import EVENTS
 from tests.explore.operations import OPERATIONS, NotApplicable
+from tests.explore.rare_operations import RARE_OPERATIONS
 from tests.explore.real import real_world
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.search import simulation
@@ -25,7 +27,7 @@ REAL_SHAPES = (
     "canary",
     "approval",
 )
-NEEDS_REGISTRY = {"late-image"}
+SIMULATED_ONLY = {"late-image", *DATA_OPERATIONS, *RARE_OPERATIONS, *EVENTS}
 
 
 async def results_of(run, steps):
@@ -52,7 +54,7 @@ def simulate(shape, steps, seed):
 
 def sample(shape, rng):
     """Return random steps and their simulated results. Steps are drawn again if their results depend on the exact timing."""
-    names = sorted(OPERATIONS.keys() - DATA_OPERATIONS - NEEDS_REGISTRY - ({"wrong"} if shape.has_canary else set()))
+    names = sorted(OPERATIONS.keys() - SIMULATED_ONLY - ({"wrong"} if shape.has_canary else set()))
     while True:
         steps = [Step(rng.choice(names), rng.choice((0, MID_FLIGHT_SECONDS)) if place else 0) for place in range(3)]
         try:

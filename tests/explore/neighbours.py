@@ -1,0 +1,75 @@
+"""What happens to `blog`, a second stack in the same repository and cluster. None of it may affect `app`."""
+
+import asyncio
+import json
+from functools import partial
+
+from tests.explore.operations import deploy_files, operation, push
+from tests.explore.shapes import NEIGHBOUR, SOURCE, STAGING, Build, neighbour_files
+
+BUSY_DEPLOYMENTS = 120
+"""More than twice as many as a history lists."""
+
+EVENTS = []
+"""The names of this module's operations."""
+
+
+def event(name, when=lambda run: True):
+    EVENTS.append(f"{NEIGHBOUR}-{name}")
+    return operation(EVENTS[-1], lambda run: run.shape.has_neighbour and when(run))
+
+
+def _uses_git(run):
+    return not run.shape.is_applied
+
+
+async def _commit(run, files):
+    run.other_files |= files
+    if run.shape.is_applied:
+        await deploy_files(run, run.other_files, "--detach")
+    else:
+        push(run, run.release)
+        await run.world.sync(STAGING if run.shape.has_staging else SOURCE)
+
+
+async def release(run, kind):
+    await _commit(run, neighbour_files(run.world.program, Build(100 + len(run.steps), kind)))
+
+
+for _kind in ("good", "crash"):
+    event(_kind)(partial(release, kind=_kind))
+event("readme", _uses_git)(partial(_commit, files={"README.md": "text"}))
+event("typo", _uses_git)(partial(_commit, files={f"{NEIGHBOUR}/stack.yaml": json.dumps({"services": {"web": {"imgae": "x"}}})}))
+
+
+@event("late-image", _uses_git)
+async def release_without_its_image(run):
+    run.world.published_at[100 + len(run.steps)] = float("inf")
+    await release(run, "good")
+
+
+@event("stop")
+async def stop_and_release(run):
+    await run.stackd("stop", NEIGHBOUR, *[f"{NEIGHBOUR}-{STAGING}"] * run.shape.has_staging)
+    await run.wait(3)
+    await release(run, "good")
+
+
+@event("breaks")
+async def break_by_itself(run):
+    run.world.break_programs(NEIGHBOUR, float("inf"))
+
+
+@event("rollback")
+async def release_and_roll_back(run):
+    await release(run, "good")
+    await run.wait(60)
+    await run.stackd("rollback", NEIGHBOUR, "--yes", "--detach")
+
+
+@event("busy")
+async def deploy_often(run):
+    """Change a label many times, which is the cheapest deployment."""
+    for number in range(BUSY_DEPLOYMENTS):
+        await _commit(run, neighbour_files(run.world.program, Build(), label=str(number)))
+        await asyncio.sleep(0.1)

@@ -1,0 +1,60 @@
+"""A check makes no exception that the manual doesn't state."""
+
+import ast
+from pathlib import Path
+
+import pytest
+
+DOCS = Path(__file__).parents[2] / "docs"
+MODULES = sorted(Path(__file__).with_name("checks").glob("*.py"))
+
+FACTS = {"commands", "commits", "history", "log", "release", "release_of", "running", "serving", "shape", "violations", "world"}
+"""What a check may read from its `Run` anywhere. The rest says how the cluster was disturbed, which is an excuse."""
+
+EXEMPTIONS = {"self.exempt", "self.is_stopped", "self.awaits_data"}
+
+
+def _calls(tree, names):
+    return [node for node in ast.walk(tree) if isinstance(node, ast.Call) and ast.unparse(node.func) in names]
+
+
+def _is_in_manual(condition, page="reference/guarantees.md"):
+    return len(condition) > 10 and condition in " ".join((DOCS / page).read_text().split())
+
+
+def _is_excuse(node):
+    match node:
+        case ast.Attribute(value=owner, attr=name):
+            return ast.unparse(owner) in ("run", "self.run", "step") and name not in FACTS
+        case ast.If(test=test, body=[*_, ast.Return(value=None) | ast.Continue()]):
+            return not _calls(test, EXEMPTIONS)
+    return False
+
+
+def undocumented(source):
+    """Return the code that misquotes the manual, or that skips a check or reads an excuse without a quotation."""
+    tree = ast.parse(source)
+    calls = _calls(tree, {"self.exempt"})
+    quoted = {node for call in calls for node in ast.walk(call)}
+    misquoted = [call for call in calls if not _is_in_manual(*map(ast.literal_eval, call.args[1:]))]
+    unquoted = [node for node in ast.walk(tree) if node not in quoted and _is_excuse(node)]
+    return [f"line {node.lineno}: {ast.unparse(node)}" for node in (*misquoted, *unquoted)]
+
+
+@pytest.mark.parametrize("module", MODULES, ids=lambda path: path.name)
+def test_each_exemption_quotes_its_condition_from_the_manual(module):
+    assert undocumented(module.read_text()) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "self.exempt(True, 'unless it is inconvenient')",
+        "self.exempt(True, '')",
+        "self.require(holds or self.run.is_paused, 'rule')",
+        "is_due = step.name != 'drain'",
+        "if self.shape.on_docker: return",
+    ],
+)
+def test_an_undocumented_exemption_is_found(source):
+    assert len(undocumented(source)) == 1
