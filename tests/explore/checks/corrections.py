@@ -32,6 +32,8 @@ class Corrections(Check):
         self._due = release
 
     async def settled(self):
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "every replica that has a node"):
+            self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
         release, self._due = self._due, None
