@@ -60,6 +60,8 @@ class Restores(Check):
             left += [one for one in self.world.processes() if one.exit_code is None and one.stack != STACK]
             self.require(not left, "a rehearsal leaves something behind", *left)
             self.require(self.run.serving() and self.run.running("client"), "the stack stays stopped")
+            if self.exempt(self.run.has_done("release", "restore", "restore-elsewhere", "choose"), "without being told to"):
+                return
             for number in (one.build.number for one in self.run.running("client")):
                 self.require(not number or -number in self.world.written, "a client runs without its migration", number)
 
