@@ -189,6 +189,8 @@ class RegistrySession:
         who = f"for user {credentials.user}" if credentials.user else "without a login"
         lookup_error = f" ({credentials.error})" if credentials.error else ""
         hint = f"run `stackd registry login {name}` to store a login in the cluster"
+        if credentials.error:  # a cluster login would hide the repaired helper, and may expire
+            hint = "repair the credential helper or the Docker config.json of the user who runs stackd"
         return StackdError(DENIED, f"pull access to {name}/{self._reference.repository} denied {who}{lookup_error}", hint=hint)
 
 
