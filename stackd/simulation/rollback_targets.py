@@ -34,10 +34,9 @@ class RollbackTargets:
                 self._has_run.add(row.id)
                 for finding in _missing_replicas(present, row):
                     self._report(f"revision {row.label} has converged, but {finding}")
-            for stack in ("",) if row.source else row.stacks:
-                target = last_good_revision(present, row.source, stack=stack)
-                if target is not None and target.id not in self._has_run and target not in changes.puts:
-                    self._report(f"the rollback target {target.label} has never run as a whole")
+            target = last_good_revision(present, row.source) if row.source else None
+            if target is not None and target.id not in self._has_run and target not in changes.puts:
+                self._report(f"the rollback target {target.label} has never run as a whole")
 
 
 def _missing_replicas(view: View, revision: Revision) -> Iterator[str]:

@@ -180,7 +180,7 @@ def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("stackd.gitops.git_tree.GitTree.edits_since", lambda *_: None)
     patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
     patch.setattr("stackd.manager.sources.deployer.changes_volumes", lambda *_: True)
-    patch.setattr("stackd.engine.admit.without_unchanged_stacks", lambda _, given: given)
+    patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)
     patch.setattr("stackd.engine.outcome.revision_results._has_all_outcomes", lambda _: False)
     patch.setattr("stackd.manager.views.overview._summarize", lambda *_: None)
 

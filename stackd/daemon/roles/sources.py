@@ -279,7 +279,7 @@ def active_sources(view: View) -> list[Source]:
     repository without its own list of allowed host paths gets the cluster's.
     """
     bound = [with_allowlist(view, source) for source in view.sources.values() if source.suspension is None]
-    bound = [msgspec.structs.replace(source, moved=False, hold=None, approved_content=None) for source in bound]
+    bound = [msgspec.structs.replace(source, moved=False, hold=None, held_stacks=(), approved_content=None) for source in bound]
     return sorted(bound, key=lambda source: source.name)
 
 

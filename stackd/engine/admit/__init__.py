@@ -169,7 +169,7 @@ from stackd.engine.admit.restore_inputs import (
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.admit.stop_inputs import SetStopped
-from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
+from stackd.engine.admit.unchanged_stacks import effective_deployment
 from stackd.engine.outcome.deadlines import restart_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
@@ -195,7 +195,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
             if isinstance(given, DeployRevision):
                 if given.cluster is not None:
                     return _deploy_with_cluster_file(draft, dirty, given, given.cluster)
-                given = without_unchanged_stacks(draft, given)
+                given = effective_deployment(draft, given)
             validate(draft, given)
         return audited(draft, given, lambda: _dispatch(draft, dirty, given))
     except Refusal as refusal:
@@ -210,7 +210,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
 def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployRevision, changes: ClusterChanges) -> Applied:
     """Apply a commit's cluster file and then its stacks, which have only the rights of their source."""
     configure_cluster(draft, dirty, given, changes, partial(_apply_as_admin, draft, dirty))
-    given = without_unchanged_stacks(draft, given)
+    given = effective_deployment(draft, given)
     validate(draft, given)
     return record_cluster_changes(draft, changes, audited(draft, given, lambda: _dispatch(draft, dirty, given)))
 

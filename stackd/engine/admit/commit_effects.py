@@ -8,7 +8,7 @@ from stackd.base.ids import Entropy
 from stackd.engine.admit.commands.deploy import stage_content, write_stacks
 from stackd.engine.admit.inputs import DeployRevision, StageContent
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
+from stackd.engine.admit.unchanged_stacks import effective_deployment
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import RowChange, drafting
@@ -26,8 +26,8 @@ def changed_stacks(
     If the deployment would be refused, its effect is unknown, and every stack that it may change is returned.
     """
     with drafting(state, state.now, entropy) as draft:
-        given = without_unchanged_stacks(draft, given)
-        candidates = {*(stack.name for stack in given.stacks), *given.prune}
+        given = effective_deployment(draft, given)
+        candidates = {*(stack.name for stack in given.stacks), *given.prune} - set(given.held)
         if not any(map(is_gated, candidates)):
             return candidates
         latest = latest_revision(draft, given.source)

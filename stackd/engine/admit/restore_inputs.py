@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import RevisionId
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.data_operations import Rehearsal, ReturningVolume, RollbackPhase, SavedVolume
@@ -31,7 +32,7 @@ class SkipCheckpoint(Record):
 
 
 class StartDataRollback(Record):
-    """Command to return to the revision `target`, and to the snapshots in `volumes`, which belong to `stacks`."""
+    """Command to return to the revision `target` or a `release`, and to the snapshots of `stacks` in `volumes`."""
 
     needs_level: ClassVar[int] = 7
 
@@ -39,6 +40,7 @@ class StartDataRollback(Record):
     stacks: tuple[str, ...]
     volumes: tuple[ReturningVolume, ...]
     principal: Principal
+    release: Annotated[str, since(8)] = ""
 
 
 class CancelDataRollback(Record):

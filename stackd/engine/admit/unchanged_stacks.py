@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from stackd.base.ids import ManifestDigest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.commands.deploy import write_stacks
+from stackd.engine.admit.commands.holds import without_held_stacks
 from stackd.engine.admit.commands.previews import check_previews
 from stackd.engine.admit.commands.stack_objects import listed_names, objects_of
 from stackd.engine.admit.default_executor import with_default_executors
@@ -29,6 +30,11 @@ from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import ExternalKind
 
 _CHANGED = ManifestDigest("")
+
+
+def effective_deployment(draft: Draft, given: DeployRevision) -> DeployRevision:
+    """Return what is left to admit of a deploy command: the stacks that may change, with those that are held as they run."""
+    return without_held_stacks(draft, without_unchanged_stacks(draft, given))
 
 
 def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:

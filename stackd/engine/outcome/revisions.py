@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.records import encode
@@ -12,7 +12,8 @@ from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Revision
-from stackd.engine.state.promotion import revisions_in_promotion
+from stackd.engine.state.promotion import revisions_in_promotion, revisions_of
+from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -31,25 +32,45 @@ def latest_revision(view: View, source: str) -> Revision | None:
     )
 
 
-def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision | None:
-    """Return the deployment to revert to: the last one from a GitOps source that converged before the current one, and whose
-    stack definitions are still stored.
+def last_good_revision(view: View, source: str) -> Revision | None:
+    """Return the revision to which a whole source is rolled back: the last one before the current commit that converged, and
+    whose stack definitions are still stored. If possible, it is one that differs from the current one.
 
-    For manual deployments, only those that can restore `stack` count. Repeated reverts go further back in the history. A revert
-    counts too, so a later failure returns to it and not to the commit that it reverted. A revision whose data was rolled back
-    doesn't.
+    Repeated rollbacks go further back in the history. A rollback counts too, so a later one returns to it and not to the commit
+    that it undid. A revision whose data was rolled back doesn't.
     """
-    own = [row for row in view.revisions.values() if row.source == source and (not stack or can_restore(view, row, stack))]
-    return _last_good_of(view, own)
+    return _last_good_of(view, revisions_of(view, source))
 
 
-def _last_good_of(view: View, own: list[Revision]) -> Revision | None:
-    latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
-    same = [row for row in own if latest is not None and row.label == latest.label]
-    first = min((row.created_at for row in same), default=0)
-    good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
-    good.sort(key=lambda row: (row.created_at, row.id), reverse=True)
-    return next((row for row in good if not row.is_undone and inherited_failure(view, row) is None), None)
+def _last_good_of(view: View, history: list[Revision]) -> Revision | None:
+    if not history:
+        return None
+    latest, unchanged = history[-1], None
+    same = [row for row in history if row.label == latest.label]
+    arrived = next((row for row in reversed(same) if not row.back_from), same[0])
+    for row in reversed(history):
+        is_earlier = row.created_at < arrived.created_at and row.label != latest.label
+        if not (is_earlier and row.state is RevisionState.CONVERGED and row.manifests) or row.is_undone:
+            continue
+        if inherited_failure(view, row) is None and not any(rejected_releases(view, row, latest)):
+            if row.manifests != latest.manifests:
+                return row
+            unchanged = unchanged or row
+    return unchanged
+
+
+def rejected_releases(view: View, target: Revision, latest: Revision) -> Iterator[Release]:
+    """Yield the releases that a return to `target` would bring back, although they are held or have never worked. A revision
+    converges without the stacks that it didn't change.
+    """
+    if target.manifests == latest.manifests:
+        return
+    source, present = view.sources.get(target.source), set(latest.manifests)
+    held = {(hold.stack, hold.release) for hold in (source.held_stacks if source is not None else ())}
+    for stack, digest in zip(target.stacks, target.manifests, strict=False):
+        same = [] if digest in present else [one for one in view.stored_releases(stack) if one.manifest == digest]
+        if same and ((stack, same[-1].number) in held or not any(one.has_worked for one in same)):
+            yield same[-1]
 
 
 def can_restore(view: View, revision: Revision, stack: str) -> bool:
@@ -68,16 +89,6 @@ def has_converged(view: View, source: str, label: str) -> bool:
     """Return True if the commit `label` of a GitOps source was ever deployed successfully, with all its services converged."""
     same = (row for row in view.revisions_in(RevisionState.CONVERGED) if (row.source, row.label) == (source, label))
     return any(inherited_failure(view, row) is None for row in same)
-
-
-def lacks_migrations(view: View, source: str, label: str) -> bool:
-    """Return True if a rollback with data has undone a commit, and neither it nor a new release has converged since."""
-    own = [row for row in view.revisions.values() if row.source == source]
-    undone_at = max((row.created_at for row in own if row.label == label and row.is_undone), default=None)
-    converged = (row for row in own if row.state is RevisionState.CONVERGED and not row.is_undone)
-    return undone_at is not None and not any(
-        row.created_at > undone_at and (row.label == label or not row.back_from) for row in converged
-    )
 
 
 def failed_service_name(revision: Revision) -> str:
@@ -123,14 +134,14 @@ def _definition_in(view: View, revision: Revision, service: str) -> ServiceManif
 
 def needed_revisions(view: View) -> set[str]:
     """Return the IDs of the revisions that keep their definitions at any age: those that run, and the rollback targets, of each
-    source and of each manually deployed stack.
+    source and of each manually deployed stack that has no stored releases yet.
     """
     histories: dict[tuple[str, str], list[Revision]] = defaultdict(list)
     for row in sorted(view.revisions.values(), key=lambda row: (row.created_at, row.id)):
         if row.source in view.sources:
             histories[row.source, ""].append(row)
         elif not row.source:
-            for stack in filter(view.stacks.__contains__, row.stacks):
+            for stack in (name for name in row.stacks if name in view.stacks and not view.stored_releases(name)):
                 histories["", stack].append(row)
     needed = revisions_in_promotion(view)
     for history in histories.values():

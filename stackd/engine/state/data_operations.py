@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import NodeId, RevisionId
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.values import Principal
@@ -62,7 +63,7 @@ class ReturningVolume(Record):
 
 
 class DataRollback(Record):
-    """A rollback of definitions and data to the revision `target`."""
+    """A rollback of definitions and data to the revision `target` or, for one stack alone, to the `release` with this key."""
 
     needs_level: ClassVar[int] = 7
 
@@ -74,6 +75,7 @@ class DataRollback(Record):
     started_at: Instant
     phase: RollbackPhase = RollbackPhase.DOWNLOADING
     error: str = ""
+    release: Annotated[str, since(8)] = ""
 
     @property
     def is_active(self) -> bool:

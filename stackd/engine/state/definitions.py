@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.ids import BlobDigest
-from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
@@ -26,6 +26,20 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     if stored is None or deployed is None or stored.spec.container.digest != deployed.spec.container.digest:
         return False
     return is_same_spec(stored.spec, deployed.spec)
+
+
+def as_running(view: View, stack: StackManifest) -> StackManifest:
+    """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
+    records this, so that it isn't judged by a release that no longer runs.
+    """
+
+    def running(one: ServiceManifest) -> ServiceManifest:
+        service = view.service_named(f"{stack.name}_{one.name}")
+        if service is None or service.override or has_definition(view, service, one):
+            return one
+        return msgspec.structs.replace(one, spec=service.submitted.spec, settings=service.submitted.settings)
+
+    return msgspec.structs.replace(stack, services=tuple(map(running, stack.services)))
 
 
 def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:

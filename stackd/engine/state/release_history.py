@@ -66,10 +66,30 @@ def needed_releases(view: View, history: Sequence[Release]) -> list[Release]:
     return [*history[-1:], *worked[-TARGETS_KEPT:], *islice(rollback_targets(view, history), TARGETS_KEPT)]
 
 
-def releases_with(view: View, history: Sequence[Release], manifest: ManifestDigest) -> list[Release]:
-    """Return the releases in `history` that have the content of `manifest`, whichever source or file they came from."""
-    content = _content(view, manifest)
-    return [one for one in history if one.manifest == manifest or (content and _content(view, one.manifest) == content)]
+def releases_with(view: View, history: Sequence[Release], stack: StackManifest) -> list[Release]:
+    """Return the releases in `history` that have the content of `stack`, whichever source or file they came from."""
+    content = replace(stack, owner=Owner())
+    return [one for one in history if _content(view, one.manifest) == content]
+
+
+def lacks_migrations(history: Sequence[Release], same: Sequence[Release]) -> bool:
+    """Return True if a rollback with data has undone the `same` content, and neither it nor a new release has worked since."""
+    undone = max((one.number for one in same if one.is_undone), default=0)
+    later = (one for one in history if one.number > undone and one.has_worked and not one.is_undone)
+    return bool(undone) and not any(one in same or not one.restores for one in later)
+
+
+def restorable_manifest(view: View, target: Release, last: Release) -> StackManifest | None:
+    """Return the definition that returns a stack from its `last` release to `target`. The stack stays with its source."""
+    if (row := view.manifests.get(target.manifest)) is None:
+        return None
+    stack = view.stacks.get(target.stack)
+    owner = (
+        stack.owner
+        if stack is not None
+        else replace(row.stack.owner, source=last.source if last.source in view.sources else "")
+    )
+    return row.stack if row.stack.owner.source == owner.source else replace(row.stack, owner=owner)
 
 
 def _content(view: View, manifest: ManifestDigest) -> StackManifest | None:
@@ -98,7 +118,8 @@ def release_images(view: View, release: Release) -> dict[str, str]:
 
 def next_release(view: View, history: Sequence[Release], stack: str, manifest: ManifestDigest, revision: Revision) -> Release:
     """Return the release that `revision` adds to a stack's `history`. A rollback keeps the commit of what it restores."""
-    same = releases_with(view, history, manifest) if revision.back_from or revision.is_partial else []
+    content = _content(view, manifest) if revision.back_from or revision.is_partial else None
+    same = releases_with(view, history, content) if content is not None else []
     earlier = max(same, key=lambda one: (one.has_worked, one.number), default=None)
     origin = earlier or revision
     return Release(

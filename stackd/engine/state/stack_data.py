@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, DataRollback, Rehearsal, StackData
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service
+from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.ownership import is_preview
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.releases import Release
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.spec.rehearsal import RehearsalSettings
@@ -30,6 +31,11 @@ def stack_data(view: View, stack: str) -> StackData:
 def update_stack_data(draft: Draft, stack: str, **changes: Any) -> None:
     if (row := draft.stacks.get(stack)) is not None:
         draft.put(replace(row, data=replace(row.data, **changes)))
+
+
+def target_of(view: View, rollback: DataRollback) -> Release | Revision | None:
+    """Return what a rollback with data returns to, or None if that is no longer stored."""
+    return view.releases.get(rollback.release) if rollback.release else view.revisions.get(rollback.target)
 
 
 def active_rollback(view: View) -> DataRollback | None:

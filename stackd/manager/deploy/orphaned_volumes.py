@@ -15,10 +15,13 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
+from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.inputs import Rejected
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.named_environment import NamedEnvironment
@@ -190,17 +193,25 @@ def _recently_dropped(view: View, source: str, present: list[VolumeUse]) -> Iter
     """Yield the last mounts of the volumes with data that a recent revision of `source` stopped using. Skip volumes that one of
     the `present` mounts uses or has already replaced.
     """
-    revisions = [row for row in view.revisions.values() if row.source == source]
-    revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
     seen = {use.volume for use in present}
-    for revision in revisions[:RECENT_REVISIONS]:
-        uses = list(_manifest_uses(view, (row.stack for row in filter(None, map(view.manifests.get, revision.manifests)))))
+    for digests in _recent_definitions(view, source):
+        uses = list(_manifest_uses(view, (row.stack for row in filter(None, map(view.manifests.get, digests)))))
         volumes = {use.volume for use in uses}
         added = [use for use in present if use.volume not in volumes]
         for use in uses:
             if use.volume not in seen and _nodes_with_data(view, use) and not any(_is_successor(use, new) for new in added):
                 yield use
         seen |= volumes
+
+
+def _recent_definitions(view: View, source: str) -> Iterator[tuple[ManifestDigest, ...]]:
+    """Yield what a source's stacks were at its recent revisions, newest first. Then yield each stack at its previous
+    release, which the commits of other stacks cannot push out of sight.
+    """
+    yield from (row.manifests for row in reversed(revisions_of(view, source)[-RECENT_REVISIONS:]))
+    owned = (stack.name for stack in view.stacks.values() if stack.owner.source == source)
+    histories = release_histories(view, owned).values()
+    yield tuple(history[-2:][0].manifest for history in histories if history)
 
 
 def _is_successor(old: VolumeUse, new: VolumeUse) -> bool:

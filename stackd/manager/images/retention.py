@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
 from stackd.base.errors import StackdError
-from stackd.base.ids import SpecDigest
+from stackd.base.ids import ManifestDigest, SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.model import Cluster, Revision, Service
+from stackd.engine.state.release_history import needed_releases, release_histories
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
@@ -28,12 +29,11 @@ INTERVAL_SECONDS = 60.0
 
 def retained_images(view: View) -> tuple[str, ...]:
     """Return the names of the images that nodes keep: those of each service's current, next and previous version, and those of
-    the revisions that `stackd rollback` would return to.
+    the releases and revisions that `stackd rollback` would return to.
     """
     specs = {digest for service in view.services.values() for digest in _versions(service)}
-    for revision in filter(None, _rollback_targets(view)):
-        manifests = filter(None, map(view.manifests.get, revision.manifests))
-        specs.update(service.spec for manifest in manifests for service in manifest.stack.services)
+    manifests = filter(None, map(view.manifests.get, set(_rollback_targets(view))))
+    specs.update(service.spec for manifest in manifests for service in manifest.stack.services)
     return tuple(sorted(_image_names(view, specs)))
 
 
@@ -56,11 +56,11 @@ def _versions(service: Service) -> Iterator[SpecDigest]:
         yield service.previous.spec
 
 
-def _rollback_targets(view: View) -> Iterator[Revision | None]:
-    for source in view.sources.values():
-        yield last_good_revision(view, source.name)
-    for stack in {stack for row in view.revisions.values() if not row.source for stack in row.stacks if stack in view.stacks}:
-        yield last_good_revision(view, "", stack=stack)
+def _rollback_targets(view: View) -> Iterator[ManifestDigest]:
+    for revision in filter(None, (last_good_revision(view, source.name) for source in view.sources.values())):
+        yield from revision.manifests
+    for history in release_histories(view, (stack.name for stack in view.stacks.values())).values():
+        yield from (release.manifest for release in needed_releases(view, history))
 
 
 def _image_names(view: View, specs: Iterable[SpecDigest]) -> set[str]:

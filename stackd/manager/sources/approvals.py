@@ -10,13 +10,11 @@ from collections.abc import Iterable, Mapping
 from random import Random
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployRevision, StageContent
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.definitions import as_running
+from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait
@@ -72,20 +70,6 @@ def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:
     owned = {stack.name for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
     return {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
-
-
-def as_running(view: View, stack: StackManifest) -> StackManifest:
-    """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
-    records this, so that it isn't judged by a release that no longer runs.
-    """
-
-    def running(one: ServiceManifest) -> ServiceManifest:
-        service = view.service_named(f"{stack.name}_{one.name}")
-        if service is None or service.override or has_definition(view, service, one):
-            return one
-        return replace(one, spec=service.submitted.spec, settings=service.submitted.settings)
-
-    return replace(stack, services=tuple(map(running, stack.services)))
 
 
 def _merge(

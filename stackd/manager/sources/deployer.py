@@ -12,10 +12,13 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
+from stackd.engine.admit.commands.holds import without_hold_of
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, StageContent, Violation
 from stackd.engine.admit.precondition import Precondition
+from stackd.engine.outcome.holds import is_rejected
+from stackd.engine.state.definitions import as_running
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
@@ -36,7 +39,7 @@ from stackd.manager.deploy.orphaned_volumes import (
 )
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
-from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
+from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
 from stackd.manager.sources.cluster_file.ancestry import is_unapproved_rewrite
 from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
 from stackd.manager.sources.cluster_file.losses import commit_losses
@@ -222,7 +225,7 @@ class SourceDeployer:
         cluster, files = await self._draft_cluster(source, snapshot)
         specs = files.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
         fixed = promoted_digests(self._writer, source, snapshot.label)
-        drafts = self._draft_stacks(source, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
+        drafts = self._draft_stacks(source, snapshot.label, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
         if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
             return DeployResult(refusal)
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
@@ -277,12 +280,23 @@ class SourceDeployer:
         return drafts.violations + await reserved_claims(self._writer.view, source, snapshot, changed, self._off_loop)
 
     def _draft_stacks(
-        self, source: str, stacks: Sequence[LoadedStack], decrypted: Sequence[StackSpec], *, keeps_images: bool = True
+        self,
+        source: str,
+        commit: str,
+        stacks: Sequence[LoadedStack],
+        decrypted: Sequence[StackSpec],
+        *,
+        keeps_images: bool = True,
     ) -> StackDrafts:
         owners = (Owner(source=source, file=stack.file) for stack in stacks)
         prepared = self._preparer.prepare(zip(decrypted, owners, strict=True))
         group = f"plan of {source}" if self._is_dry_run else source
-        return StackDrafts(self._writer.view, group, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images)
+        view, row = self._writer.view, self._writer.view.sources.get(source)
+
+        def is_held(stack: StackManifest) -> bool:  # the plan of a held commit shows what resuming would do
+            return row is not None and is_rejected(view, without_hold_of(row, commit), stack)
+
+        return StackDrafts(view, group, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images, is_held=is_held)
 
     async def refused_stacks(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
@@ -298,7 +312,9 @@ class SourceDeployer:
                 specs += files.decrypt((stack.spec,), KeyUser(source))
             except SpecErrors as error:
                 problems[stack.spec.name] = error.problems[0]
-        drafts = self._draft_stacks(source, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs)
+        drafts = self._draft_stacks(
+            source, snapshot.label, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs
+        )
         for violation in reversed(await self._violations(source, snapshot, drafts)):
             problems[violation.stack] = violation_problem(violation, snapshot)
         prepared = drafts.completed_with(self._tags.pin_known(drafts.changed))

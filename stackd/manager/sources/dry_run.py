@@ -18,11 +18,15 @@ from stackd.manager.deploy.staging import PreparedStacks
 
 def approved_copy(store: Store, source: str, commit: str) -> Store:
     """Return a copy of the state in which `source` may deploy `commit`: the commit is approved, and the git source is not
-    suspended, paused by a rollback or waiting for promotion.
+    suspended, paused by a rollback or waiting for promotion. Stacks that another rollback holds stay held.
     """
     copy, resume = store.fork(), SuspendSource(name=source, principal=SYSTEM, resume=True)
-    inputs = (resume, resume, ApproveSource(name=source, commit=commit, principal=SYSTEM))  # a hold outlasts a suspension
     row = copy.view.sources.get(source)
+    pauses = (row.suspension, row.hold and row.hold.commit == commit) if row is not None else ()
+    inputs: tuple[Input, ...] = (
+        *(resume for pause in pauses if pause),
+        ApproveSource(name=source, commit=commit, principal=SYSTEM),
+    )
     free = [replace(row, after="", after_time_ns=Duration(0))] if row is not None and row.after else []
     forecast(
         copy,

@@ -6,10 +6,11 @@ from collections.abc import Container
 
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.definitions import as_running
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.engine.state.view import View
-from stackd.manager.sources.approvals import as_running, deployed_manifests
+from stackd.manager.sources.approvals import deployed_manifests
 
 
 def repair_command(view: View, source: str, stacks: Container[str] | None = None) -> DeployRevision | None:

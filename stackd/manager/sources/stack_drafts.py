@@ -5,13 +5,13 @@ Only the changed ones need image lookups, positions in their files and a check f
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Violation
-from stackd.engine.state.manifest import manifest_of
+from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.compose_keys import apply_compose_keys
@@ -24,7 +24,8 @@ from stackd.spec.stack import StackSpec
 class StackDrafts:
     """The stacks of a commit, with their Compose keys applied. `prepared` has the deployable form of each one by
     name. Without `keeps_images`, all stacks count as changed, because the commit dictates their image digests.
-    Work is reused from the previous commit in the same `group`.
+    Work is reused from the previous commit in the same `group`. A stack that `is_held` will not be deployed, so its images
+    are not looked up or waited for.
 
     - `changed`: the stacks whose image tags have yet to be pinned.
     - `ignored`, `violations`: the Compose keys of all stacks that stay ignored, and that are unsupported.
@@ -38,9 +39,13 @@ class StackDrafts:
         prepared: Mapping[str, PreparedStacks],
         *,
         keeps_images: bool,
+        is_held: Callable[[StackManifest], bool],
     ) -> None:
         calls = {stack.name: (stack, prepared[stack.name], keeps_images) for stack in stacks}
-        self._drafts = drafts = view.memoized(_draft_stack, calls, group).values()
+        self._drafts = drafts = [
+            one._replace(is_changed=False) if one.is_changed and is_held(one.prepared.manifests[0]) else one
+            for one in view.memoized(_draft_stack, calls, group).values()
+        ]
         self.changed = merge([one.prepared for one in drafts if one.is_changed])
         self.ignored = tuple(keys for one in drafts for keys in one.ignored)
         self.violations = [violation for one in drafts for violation in one.violations]

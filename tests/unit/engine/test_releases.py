@@ -6,15 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, ScaleService
+from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, ScaleService, SuspendSource
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.release_history import release_images, releases_of
+from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revert import a_cluster_with_source
 
 
-def push(cluster, label, wanted=None, **images):
+def push(cluster, label, wanted=None, rounds=40, **images):
     """Deploy a commit that has these stacks, each with one service, and let it take its course."""
     parts = [
         cluster.deployment(("web", a_spec(image), wanted or settings(1)), stack=name, source="infra", principal=INFRA)
@@ -22,7 +23,7 @@ def push(cluster, label, wanted=None, **images):
     ]
     prune = tuple(row.name for row in cluster.view.stacks.values() if row.name not in images)
     cluster.submit(replace(parts[0], label=label, stacks=tuple(part.stacks[0] for part in parts), prune=prune))
-    cluster.rounds(40)
+    cluster.rounds(rounds)
 
 
 def listed(cluster, stack="shop"):
@@ -69,3 +70,62 @@ def test_new_stack_inherits_the_releases_of_a_removed_one_only_from_the_same_own
     cluster.rounds(5)
     cluster.run(a_spec("v2"), source=source)
     assert [image for _, _, image in listed(cluster)] == images
+
+
+def running(cluster):
+    return {row.name: "".join(cluster.images(f"{row.name}_web")) for row in cluster.view.stacks.values()}
+
+
+@pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
+def test_revert_holds_changed_added_and_removed_stacks_through_other_commits_and_an_upgrade(level):
+    cluster = a_cluster_with_source(level)
+    push(cluster, "one", shop="v1", blog="v1", old="v1")
+    push(cluster, "bad", shop=BAD, blog="v1", new="v1")
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert cluster.view.sources.get("infra").hold.commit == "bad"
+    push(cluster, "blog", shop=BAD, blog="v2", new="v1")
+    assert running(cluster) == {"shop": "v1", "blog": "v2", "old": "v1"}
+    latest = latest_revision(cluster.view, "infra")
+    assert (latest.state, latest.changed, latest.held) == ("converged", ("blog",), ("new", "old", "shop"))
+    cluster.submit(SuspendSource(name="infra", principal=TEST_USER, resume=True))
+    push(cluster, "fix", shop="v3", blog="v2", new="v1")
+    assert running(cluster) == {"shop": "v3", "blog": "v2", "new": "v1"}
+
+
+def test_commit_for_another_stack_neither_prevents_a_revert_nor_is_undone_by_it():
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1", blog="v1")
+    push(cluster, "bad", rounds=1, shop=BAD, blog="v1")
+    push(cluster, "blog", shop=BAD, blog="v2")
+    cluster.new_leader()
+    push(cluster, "blog", shop=BAD, blog="v2")
+    assert (running(cluster), len(cluster.view.revisions)) == ({"shop": "v1", "blog": "v2"}, 4)
+
+
+def test_stack_is_reverted_beside_one_that_has_never_worked():
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1", blog="v1", tool=BAD)
+    push(cluster, "shop", shop="v2", blog="v1", tool=BAD)
+    push(cluster, "blog", shop="v2", blog=BAD, tool=BAD)
+    assert running(cluster) == {"shop": "v2", "blog": "v1", "tool": ""}
+
+
+def test_second_try_of_a_bad_file_is_reverted_to_the_hotfix():
+    cluster = ToyCluster()
+    for image in ("v1", BAD, "hotfix", BAD):
+        cluster.run(a_spec(image), settings(1), label=image, reverts=True)
+        cluster.rounds(40)
+    assert running(cluster) == {"shop": "hotfix"}
+
+
+def test_other_commits_do_not_retry_a_release_that_its_failure_action_has_rolled_back():
+    cluster = a_cluster_with_source()
+    cluster.put(replace(cluster.view.sources.get("infra"), reverts=False))
+    wanted = replace(settings(1), update=UpdateConfig(failure_action=FailureAction.ROLLBACK))
+    push(cluster, "one", wanted, shop="v1", blog="v1")
+    push(cluster, "bad", wanted, shop=BAD, blog="v1")
+    tasks = cluster.tasks("shop_web")
+    push(cluster, "blog", wanted, shop=BAD, blog="v2")
+    assert (running(cluster), cluster.tasks("shop_web")) == ({"shop": "v1", "blog": "v2"}, tasks)
+    push(cluster, "undo", wanted, shop="v1", blog="v2")
+    assert listed(cluster) == [(1, "one", "v1"), (2, "bad", BAD), (3, "undo", "v1")]

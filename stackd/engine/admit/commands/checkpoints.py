@@ -19,8 +19,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.release_history import releases_of
 from stackd.engine.state.stack_data import copies_in_use, stack_data, update_stack_data
-from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 CHECKPOINTS_KEPT = 3
@@ -85,10 +85,9 @@ def _new_checkpoint(view: View, before: Stack | None, revision: RevisionId) -> C
     if before is None:
         return Checkpoint(revision=revision, since=view.now, at=view.now)
     since = before.data.changed_at or before.updated_at
-    releases = (row for row in view.revisions_in(RevisionState.CONVERGED) if before.name in row.stacks and not row.back_from)
-    return Checkpoint(
-        revision=revision, since=since, at=view.now, follows_success=any(row.created_at >= since for row in releases)
-    )
+    releases = (one for one in releases_of(view, before.name) if one.has_worked and not one.restores)
+    follows_success = any(not one.replaced_at or one.replaced_at > since for one in releases)
+    return Checkpoint(revision=revision, since=since, at=view.now, follows_success=follows_success)
 
 
 def report_checkpoint(draft: Draft, dirty: Dirty, given: ReportCheckpoint) -> Applied:

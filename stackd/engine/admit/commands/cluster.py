@@ -11,6 +11,7 @@ from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.commands.dashboard_host import with_dashboard_host
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
+from stackd.engine.admit.commands.holds import hold_stacks_of_held_sources
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
 from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
@@ -28,6 +29,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.releases import RELEASES_LEVEL
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
 
@@ -190,6 +192,8 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
         track_existing_volumes(draft)
     if present.feature_level < DATA_IDENTITY_LEVEL <= given.level:
         update_data_history(draft, tagged_since=draft.now)
+    if present.feature_level < RELEASES_LEVEL <= given.level:
+        hold_stacks_of_held_sources(draft)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 

@@ -17,9 +17,12 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.data_operations import DataRollback, RollbackPhase
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service
+from stackd.engine.state.manifest import manifest_of
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.release_history import releases_with
+from stackd.engine.state.releases import Release
 from stackd.engine.state.runs import RunResult
-from stackd.engine.state.stack_data import active_rollback, update_stack_data, uses_data
+from stackd.engine.state.stack_data import active_rollback, target_of, update_stack_data, uses_data
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
 
@@ -39,6 +42,7 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
         volumes=given.volumes,
         principal=given.principal,
         started_at=draft.now,
+        release=given.release,
     )
     _store(draft, dirty, rollback)
     for one in given.volumes:
@@ -49,7 +53,7 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
 def deploy_without_tasks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
     """Deploy the revision of a rollback with data, and stop the data's users in the same decision."""
     rollback = _rollback_to_deploy(draft, given.data_rollback)
-    _mark_undone(draft, rollback)
+    _mark_undone(draft, rollback, given)
     applied = deploy_revision(draft, dirty, given)
     _stop_data_users(draft, dirty, rollback)
     return applied
@@ -60,22 +64,38 @@ def _rollback_to_deploy(view: View, rollback_id: str) -> DataRollback:
     rollback = active_rollback(view)
     if rollback is None or (rollback.id, rollback.phase) != (rollback_id, RollbackPhase.DOWNLOADING):
         raise Refusal("rollback.data.none", "the rollback was cancelled")
-    target = view.revisions.get(rollback.target)
-    newer = (row for row in view.revisions.values() if row.created_at > rollback.started_at)
-    if target is None or any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer):
+    if _is_overtaken(view, rollback):
         raise Refusal("revision.stale", "another revision was deployed during the download")
     if (job := running_migration(view, {one.saved.name for one in rollback.volumes})) is not None:
         raise Refusal(MIGRATION_RUNS, f"{job.name} is still running")
     return rollback
 
 
-def _mark_undone(draft: Draft, rollback: DataRollback) -> None:
-    """Record which revisions lose their migrations, so that no later rollback relies on those."""
-    target = draft.revisions.get(rollback.target)
+def _is_overtaken(view: View, rollback: DataRollback) -> bool:
+    """Return True if a stack of the rollback was given anything but its target since it began."""
+    if (target := target_of(view, rollback)) is None:
+        return True
+    if isinstance(target, Release):
+        last = view.stored_releases(target.stack)[-1]
+        return bool(last.replaced_at) or (last.created_at > rollback.started_at and last.manifest != target.manifest)
+    newer = (row for row in view.revisions.values() if row.created_at > rollback.started_at)
+    return any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer)
+
+
+def _mark_undone(draft: Draft, rollback: DataRollback, given: DeployRevision) -> None:
+    """Record which releases and revisions lose their migrations, so that no later rollback relies on those."""
+    target = target_of(draft, rollback)
     assert target is not None
-    for row in list(draft.revisions.values()):
-        if row.created_at > target.created_at and row.label != target.label and set(row.stacks) & set(rollback.stacks):
-            draft.put(replace(row, is_undone=True))
+    for stack in (one for one in given.stacks if one.name in rollback.stacks):
+        history, digest = draft.stored_releases(stack.name), manifest_of(stack).digest
+        same = releases_with(draft, history, stack)
+        since = min(target.created_at, max((one.created_at for one in same if one.replaced_at), default=target.created_at))
+        releases = [one for one in history if one not in same]
+        revisions = [row for row in draft.revisions.values() if stack.name in row.stacks and digest not in row.manifests]
+        undone: list[Release | Revision] = [*releases, *revisions]
+        for row in undone:
+            if row.created_at > since:
+                draft.put(replace(row, is_undone=True))
 
 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:

@@ -13,22 +13,23 @@ from collections.abc import Collection
 
 import msgspec
 
-from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
+from stackd.base.ids import RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.commands.changes import ChangeCollector
 from stackd.engine.admit.commands.checkpoints import CheckpointRequest
 from stackd.engine.admit.commands.content_updates import update_content_users
 from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
+from stackd.engine.admit.commands.history import existing_revision, record_revision
+from stackd.engine.admit.commands.holds import update_holds
 from stackd.engine.admit.commands.job_versions import completed_spec, decide_run, was_left_by_rollback
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.commands.promotion import inherited_problem
-from stackd.engine.admit.commands.releases import forget_unrelated_releases, record_releases
+from stackd.engine.admit.commands.releases import forget_unrelated_releases
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.commands.sources import (
     approver_of,
     check_source_may_deploy,
-    hold_source,
     record_approved_content,
     reverts_on_failure,
 )
@@ -46,7 +47,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revision_results import has_rolled_back_service
-from stackd.engine.outcome.revisions import has_converged, keep_manifests, lacks_migrations, latest_revision
+from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
@@ -55,6 +56,8 @@ from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
+from stackd.engine.state.release_history import lacks_migrations, release_histories, releases_with
+from stackd.engine.state.releases import RELEASES_LEVEL
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.stack_data import record_drill_schedule, stack_data
 from stackd.engine.state.values import SYSTEM, NextVersion, PrincipalKind, RevisionState
@@ -93,24 +96,20 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     """
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
-    if (held := _rolled_back_before(draft, given)) is not None:
+    if draft.level < RELEASES_LEVEL and (held := _rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_source_may_deploy(draft, given)
     if given.alone:
         _check_new(draft, given)
     check_previews(draft, given)
     check_environment(draft, given)
+    freed = update_holds(draft, given)
     deployment = write_stacks(draft, dirty, given)
-    hold_source(draft, given)
     record_approved_content(draft, given)
-    if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
+    if not deployment.touched and (present := existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
-    revision = deployment.revision(_keep_all_manifests(draft, given))
-    changed = {*record_releases(draft, given, revision, deployment.touched), *deployment.touched.intersection(given.prune)}
-    if given.principal.kind is not PrincipalKind.SOURCE:
-        changed |= deployment.touched if given.source else set(given.stack_names)
-    draft.put(msgspec.structs.replace(revision, changed=tuple(sorted(changed))))
+    record_revision(draft, given, deployment.revision(), deployment.touched, freed)
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
 
@@ -136,31 +135,9 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> _Deployme
     return deployment
 
 
-def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
-    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit into
-    the Raft log entry.
-    """
-    kept = keep_manifests(draft, given.stacks)
-    if given.all_stacks is None or len(kept) < len(given.stacks):
-        return kept
-    return tuple((given.all_stacks | dict(zip((stack.name for stack in given.stacks), kept, strict=True))).values())
-
-
-def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
-    """Return the ID of the history record (revision) that already covers a deployment which changed nothing.
-
-    Return None if the deployment is of a new git commit, which gets its own record even if it changes nothing.
-    """
-    if given.source:
-        latest = latest_revision(view, given.source)
-        return latest.id if latest is not None and latest.label == given.label else None
-    stacks = (view.stacks.get(stack.name) for stack in given.stacks)
-    return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
-
-
 def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
     """Return the record of a git source's latest deployment if it was rolled back and the automatic sync is trying the same
-    commit again. Only a user may retry that commit.
+    commit again. Only a user may retry that commit. From `RELEASES_LEVEL`, only the stack is held.
     """
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
@@ -260,12 +237,11 @@ class _Deployment:
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
         self._ignored_keys = {one.stack: one.ignored for one in given.ignored_keys}
-        self._skips_jobs = bool(given.back_from) and (
-            bool(given.data_rollback) or not lacks_migrations(draft, given.source, given.label)
-        )
-        """True for a rollback, unless the data no longer has the migrations of its target."""
-        self._has_run_before = self._skips_jobs and has_converged(draft, given.source, given.label)
-        """True for a rollback to a revision that had converged. Its services need not wait for their dependencies."""
+        self._histories = release_histories(draft, given.stack_names if given.back_from else ())
+        self._skips_jobs = False
+        """True while a stack is rolled back, unless its data no longer has the migrations of the target."""
+        self._has_run_before = False
+        """True if that target had worked. Its services need not wait for their dependencies."""
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
@@ -286,6 +262,10 @@ class _Deployment:
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
         self._protect_jobs(manifest.name)
+        if (history := self._histories.get(manifest.name)) is not None:
+            same = releases_with(draft, history, manifest)
+            self._skips_jobs = bool(self._given.data_rollback) or not lacks_migrations(history, same)
+            self._has_run_before = self._skips_jobs and any(one.has_worked for one in same)
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or bool(self._given.data_rollback))
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
@@ -591,7 +571,7 @@ class _Deployment:
                     self._changes.removed(service.name)
             drop_stack(self._draft, self._dirty, stack, "the stack was removed from its source", self._given.principal)
 
-    def revision(self, manifests: tuple[ManifestDigest, ...]) -> Revision:
+    def revision(self) -> Revision:
         given = self._given
         rows = filter(None, map(self._draft.stacks.get, given.stack_names))
         return Revision(
@@ -605,7 +585,6 @@ class _Deployment:
             author=given.author,
             subject=given.subject,
             principal=given.principal,
-            manifests=manifests,
             changes=self._changes.kept,
             unlisted=self._changes.unlisted,
             back_from=given.back_from,

@@ -1,13 +1,15 @@
-"""Automatic revert of a failed revision to the last converged one (`--on-failure revert`).
+"""Automatic revert of a failed revision (`--on-failure revert`): each stack that it changed returns to its own last release
+that worked, and is held there (`holds`).
 
-Syncing of its git source is then paused (`Source.hold`) until there is a new commit, so the bad commit is not retried. The
-revert runs in the engine step after the failure was detected, and is checked again after a leader change; a reverted revision
-is no longer the latest, so it is not reverted twice. A revert that fails is not itself reverted.
+The revert runs in the engine step after the failure was detected, and is checked again after a leader change. A revert that
+fails is not itself reverted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from stackd.engine.admit.commands.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
@@ -16,18 +18,25 @@ from stackd.engine.outcome.blame import is_to_blame
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision
+from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.release_history import release_histories, restorable_manifest, rollback_targets
+from stackd.engine.state.releases import Release
 from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 
 FAILED_TO_REVERT = "revision.stays"
 """Kind of the event that explains why a failed deployment could not be reverted automatically."""
 
+_NO_TARGET = "no earlier revision was deployed successfully"
+
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
-    """Redeploy the last successful version for every failed deployment that has automatic revert enabled."""
-    for failed in list(_revisions_to_revert(draft)):
+    """Undo every failed deployment that has automatic revert enabled, as far as nothing has replaced it."""
+    for failed in [row for state in FAILURES for row in draft.revisions_in(state) if row.reverts and not row.back_from]:
+        if not _is_in_effect(draft, failed):
+            continue
         savepoint = draft.savepoint()
         try:
             deploy_revision(draft, dirty, _revert_deployment(draft, failed))
@@ -36,58 +45,103 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
             _emit_event_once(draft, failed, refusal.reply.message)
 
 
-def _revisions_to_revert(view: View) -> Iterator[Revision]:
-    for state in FAILURES:
-        for revision in view.revisions_in(state):
-            if revision.reverts and not revision.back_from and _is_latest(view, revision):
-                yield revision
+def _is_in_effect(view: View, failed: Revision) -> bool:
+    """Return True if a revision was neither reverted nor replaced. Commits for other stacks don't replace it."""
+    if failed.changed is not None:
+        later = (row for row in view.revisions.values() if row.source == failed.source and row.created_at >= failed.finished_at)
+        reverts = (row for row in later if row.back_from == failed.label and row.principal == SYSTEM)
+        return bool(_unreplaced(view, failed)) and all(set(failed.changed).isdisjoint(row.changed or ()) for row in reverts)
+    if failed.source:
+        return latest_revision(view, failed.source) == failed
+    stacks = [view.stacks.get(name) for name in failed.stacks]
+    return bool(stacks) and all(stack is not None and stack.revision == failed.id for stack in stacks)
 
 
-def _is_latest(view: View, revision: Revision) -> bool:
-    """Return True if a past deployment (revision) has not been replaced by a newer one."""
-    if revision.source:
-        return latest_revision(view, revision.source) == revision
-    stacks = [view.stacks.get(name) for name in revision.stacks]
-    return bool(stacks) and all(stack is not None and stack.revision == revision.id for stack in stacks)
+def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
+    """Return the releases of the stacks that are still as a revision has deployed or removed them."""
+
+    def is_unreplaced(last: Release) -> bool:
+        if (stack := view.stacks.get(last.stack)) is None:
+            return last.stack not in failed.stacks and last.replaced_at == failed.created_at and failed.source in view.sources
+        return last.revision == failed.id and stack.owner.source == failed.source
+
+    histories = release_histories(view, failed.stacks if failed.changed is None else failed.changed)
+    return {name: history for name, history in histories.items() if history and is_unreplaced(history[-1])}
 
 
 def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
-    """Build the command that undoes a failed deployment.
-
-    A GitOps source returns to its last deployment that converged. Manually deployed stacks each return to their own last
-    definition that converged.
-    """
-    stacks: dict[str, StackManifest] = {}
-    targets: list[Revision] = []
-    for name in ("",) if failed.source else failed.stacks:
-        if (good := last_good_revision(view, failed.source, stack=name)) is not None:
-            targets.append(good)
-            rows = (view.manifests.get(digest) for digest in good.manifests)
-            stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
-    if not stacks:
-        raise Refusal("revision.gone", "no earlier revision was deployed successfully")
-    if failed.state is RevisionState.FAILED and not is_to_blame(view, failed, stacks.values()):
+    command = _revert_source(view, failed) if failed.source and failed.changed is None else _revert_stacks(view, failed)
+    if failed.state is RevisionState.FAILED and not is_to_blame(view, failed, command.stacks):
         raise Refusal("revision.unrelated", "the failure does not come from a change since the last successful revision")
-    target = max(targets, key=lambda one: one.created_at)
+    return command
+
+
+def _revert_stacks(view: View, failed: Revision) -> DeployRevision:
+    """Build the command that returns each changed stack to its last release that worked, and removes those that a commit has
+    added. A source's first stacks stay, so that their failure can be examined.
+    """
+    histories, targets = _unreplaced(view, failed), {}
+    created = tuple(name for name in _stacks_created_by(view, failed) if name in histories)
+    for name, history in sorted(histories.items()):
+        target = next(rollback_targets(view, history), None) if name in view.stacks else history[-1]
+        if target is not None and name not in created and (stack := restorable_manifest(view, target, history[-1])):
+            targets[target] = stack
+    earlier = (one for one in view.releases.values() if one.source == failed.source and one.created_at < failed.created_at)
+    if not targets and not (created and any(one.has_worked for one in earlier)):
+        raise Refusal("revision.gone", _NO_TARGET)
+    stacks = tuple(targets.values())
+    if not failed.source:
+        return _command(failed, max(targets, key=lambda one: one.created_at), stacks, ())
+    latest = latest_revision(view, failed.source) or failed
+    if latest == failed and (restored := _restored_revision(view, failed, stacks, created)) is not None:
+        return _command(failed, restored, stacks, created)
+    subject = f"revert of {', '.join(sorted({*created, *(stack.name for stack in stacks)}))}"
+    return replace(
+        _command(failed, latest, stacks, created), author="", subject=subject, reverts=latest.reverts, is_partial=True
+    )
+
+
+def _restored_revision(
+    view: View, failed: Revision, stacks: tuple[StackManifest, ...], prune: tuple[str, ...]
+) -> Revision | None:
+    """Return the earlier commit at which a source can be held as a whole after a revert. There is none if the result is a
+    mixture of commits, or if other stacks still wait for the failed one.
+    """
+    if failed.left or failed.is_partial:
+        return None
+    after = dict(zip(failed.stacks, failed.manifests, strict=False)) | {one.name: manifest_of(one).digest for one in stacks}
+    digests = {digest for name, digest in after.items() if name not in prune}
+    earlier = (row for row in reversed(revisions_of(view, failed.source)) if row.label != failed.label and not row.is_partial)
+    return next((row for row in earlier if set(row.manifests) == digests), None)
+
+
+def _revert_source(view: View, failed: Revision) -> DeployRevision:
+    """Build the revert of a commit from below `RELEASES_LEVEL`, which was judged as a whole."""
+    if (good := last_good_revision(view, failed.source)) is None:
+        raise Refusal("revision.gone", _NO_TARGET)
+    stacks = tuple(row.stack for row in filter(None, map(view.manifests.get, good.manifests)))
+    return _command(failed, good, stacks, tuple(name for name in _stacks_created_by(view, failed) if name not in good.stacks))
+
+
+def _command(
+    failed: Revision, target: Revision | Release, stacks: tuple[StackManifest, ...], prune: tuple[str, ...]
+) -> DeployRevision:
     return DeployRevision(
         label=target.label,
         source=failed.source,
-        stacks=tuple(stacks[name] for name in sorted(stacks)),
+        stacks=stacks,
         principal=SYSTEM,
-        prune=tuple(_stacks_created_by(view, failed, stacks)),
+        prune=prune,
         author=target.author,
         subject=target.subject,
         back_from=failed.label,
     )
 
 
-def _stacks_created_by(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
-    """Yield the stacks that a failed commit created, which its revert removes. Other stacks that the restored version
-    (`stacks`) lacks are left to the user.
-    """
-    for stack in view.stacks.values():
-        is_its_own = bool(failed.source) and stack.owner.source == failed.source
-        if is_its_own and stack.name not in stacks and stack.created_at >= failed.created_at:
+def _stacks_created_by(view: View, failed: Revision) -> Iterator[str]:
+    """Yield the stacks that a failed commit has added to its source."""
+    for stack in filter(None, map(view.stacks.get, failed.stacks if failed.source else ())):
+        if stack.owner.source == failed.source and stack.created_at >= failed.created_at:
             yield stack.name
 
 

@@ -9,6 +9,7 @@ import msgspec
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
 from stackd.engine.admit.commands.environment_keys import unbind_removed
+from stackd.engine.admit.commands.holds import resumed, without_hold_of
 from stackd.engine.admit.commands.promotion import (
     check_may_skip,
     check_not_followed,
@@ -38,7 +39,6 @@ from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
     ApprovedContent,
-    Hold,
     NotificationSettings,
     PrincipalKind,
     SealedCredentials,
@@ -86,6 +86,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         moved=owns and (has_moved or (before is not None and before.moved)),
         credentials=given.source.credentials if given.with_credentials else _credentials_for(given.source, before),
         suspension=before.suspension if before is not None else None,
+        held_stacks=before.held_stacks if before is not None else (),
         hold=before.hold if before is not None and not has_moved else None,
         needs_approval=given.source.needs_approval if given.with_credentials or before is None else before.needs_approval,
         signers=given.source.signers if given.with_credentials or before is None else before.signers,
@@ -181,10 +182,9 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
     """Suspend or resume syncing from a GitOps source. Both operations are idempotent."""
     source = _source(draft, given.name)
     if given.resume:
-        if source.suspension is None and source.hold is None:
+        if resumed(source) == source:
             return Applied(changed=False)
-        hold = source.hold if source.suspension is not None else None  # a hold from before the suspension stays in effect
-        draft.put(msgspec.structs.replace(source, suspension=None, hold=hold))
+        draft.put(resumed(source))
         draft.event("source.resumed", source.name, "syncing resumed", principal=given.principal)
         return Applied(changed=True, version=draft.next_version)
     until = after(draft.now, given.span_ns) if given.span_ns else Instant(0)
@@ -221,8 +221,7 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
         and msgspec.structs.replace(before, at=draft.now) == approval
     ):
         return Applied(changed=False)
-    hold = source.hold if source.hold is not None and source.hold.commit != given.commit else None
-    draft.put(msgspec.structs.replace(source, approval=approval, hold=hold))
+    draft.put(msgspec.structs.replace(without_hold_of(source, given.commit), approval=approval))
     draft.event("source.approved", source.name, f"commit {given.commit} approved for deployment", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -278,16 +277,6 @@ def reverts_on_failure(view: View, given: DeployRevision) -> bool:
     """Return True if the deployment's git source is configured to revert failed commits."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     return source is not None and source.reverts
-
-
-def hold_source(draft: Draft, given: DeployRevision) -> None:
-    """Pause syncing of a git source if this deployment is a revert, so that the bad commit is not redeployed. Any other
-    deployment from the source ends the pause.
-    """
-    source = draft.sources.get(given.source)
-    if source is not None:
-        hold = Hold(commit=given.back_from, at=draft.now, principal=given.principal) if given.back_from else None
-        draft.put(msgspec.structs.replace(source, hold=hold))
 
 
 def _source(view: View, name: str) -> Source:

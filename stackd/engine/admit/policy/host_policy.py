@@ -17,7 +17,6 @@ import msgspec
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.admit.policy.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.host_policy import (
     EVERYTHING,
@@ -30,6 +29,7 @@ from stackd.engine.state.host_policy import (
 )
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.release_history import releases_of, rollback_targets
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.stack import PROCESS, TaskSpec
@@ -120,7 +120,7 @@ class HostAccessChecker:
         for one in granted_specs(self._view, present, previous=True) if present is not None else ():
             if msgspec.structs.replace(spec, force=one.spec.force) == one.spec:
                 return one.allowed
-        good = last_good_revision(self._view, "", stack=stack)
+        good = next(rollback_targets(self._view, releases_of(self._view, stack)), None)
         if good is None:
             return EVERYTHING
         allowed = HostAccessChecker(self._view, good.principal)._allowed(good.principal)

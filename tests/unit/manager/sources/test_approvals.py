@@ -152,16 +152,16 @@ async def waiting_stacks(manager):
     return [wait.stack for wait in (await source_of(manager)).waits]
 
 
-def test_unrelated_commit_does_not_retry_a_rolled_back_release_without_approval():
+def test_unrelated_commit_neither_retries_a_rolled_back_release_nor_asks_to_approve_it():
     async def story(manager):
         source, safe = await PlannedSource(manager).add(), "deploy: {update_config: {failure_action: rollback}}"
         await source.push({"shop.yaml": app("v1", safe), "blog.yaml": app("v1")})
         await source.push({"shop.yaml": app("bad", safe)})
         shop, blog = manager.service(), manager.service("blog_web")
         source.commit({**SHOP_IS_GATED, "blog.yaml": app("v2")})
-        assert (await source.plan()).deferred == ("shop waits for an approval",)
+        assert (await source.plan()).deferred == ()
         await source.sync()
-        assert (manager.service(), await waiting_stacks(manager)) == (shop, ["shop"])
+        assert (manager.service(), await waiting_stacks(manager)) == (shop, [])
         assert manager.service("blog_web").spec != blog.spec
         await manager.settle()
         assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].result == "converged"

@@ -1,0 +1,73 @@
+"""Adds a deployment to the history: its revision, its definitions and the releases of its stacks."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from msgspec.structs import replace
+
+from stackd.base.ids import ManifestDigest, RevisionId
+from stackd.engine.admit.commands.releases import record_releases
+from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.outcome.holds import holds_of
+from stackd.engine.outcome.revisions import keep_manifests, latest_revision
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.values import PrincipalKind
+from stackd.engine.state.view import View
+
+
+def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
+    """Return the ID of the revision that already covers a deployment which changed nothing.
+
+    Return None for a new git commit or the rollback of a stack, which get their own record even if they change nothing.
+    """
+    if given.is_partial and given.back_from:
+        return None
+    if given.source:
+        latest = latest_revision(view, given.source)
+        return latest.id if latest is not None and latest.label == given.label else None
+    stacks = (view.stacks.get(stack.name) for stack in given.stacks)
+    return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
+
+
+def record_revision(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], freed: Set[str]) -> None:
+    """Store the revision of a deployment that has `written` to some stacks, and `freed` some from their holds."""
+    revision = replace(revision, manifests=_keep_all_manifests(draft, given))
+    changed = {*record_releases(draft, given, revision, written), *(written & set(given.prune)), *freed}
+    if given.principal.kind is not PrincipalKind.SOURCE:
+        changed.update(written if given.source and not given.is_partial else given.stack_names)
+    if (given.back_from or given.is_partial) and (source := draft.sources.get(given.source)) is not None:
+        revision = _with_other_stacks(draft, source, revision)
+    draft.put(replace(revision, changed=tuple(sorted(changed))))
+
+
+def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
+    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit into
+    the Raft log entry.
+    """
+    kept = keep_manifests(draft, given.stacks)
+    if given.all_stacks is None or len(kept) < len(given.stacks):
+        return kept
+    return tuple((given.all_stacks | dict(zip((stack.name for stack in given.stacks), kept, strict=True))).values())
+
+
+def _with_other_stacks(view: View, source: Source, rollback: Revision) -> Revision:
+    """Add the stacks that a rollback leaves alone, because each revision of a source describes all its stacks."""
+    if (latest := latest_revision(view, source.name)) is None:
+        return rollback
+    names = tuple(name for name in dict.fromkeys((*latest.stacks, *rollback.stacks)) if source_of(view, name) == source.name)
+    digests = {name: digest for row in (latest, rollback) for name, digest in zip(row.stacks, row.manifests, strict=False)}
+    digests |= {name: one.manifest for name in names if name not in digests for one in view.stored_releases(name)[-1:]}
+    is_whole = len(rollback.manifests) == len(rollback.stacks) and all(
+        digests.get(name, "") in view.manifests for name in names
+    )
+    holds = (hold for hold in holds_of(view, source) if rollback.is_partial or hold.commit != rollback.back_from)
+    return replace(
+        rollback,
+        stacks=names,
+        manifests=tuple(digests[name] for name in names) if is_whole else (),
+        left=latest.left if rollback.is_partial else (),
+        held=tuple(hold.stack for hold in holds),
+    )
