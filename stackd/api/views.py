@@ -649,6 +649,8 @@ class SourceView(View, frozen=True, kw_only=True):
     after_seconds: float = 0.0
     promotion: PromotionView | None = None
     manages_cluster: bool = False
+    held_stacks: tuple[str, ...] = ()
+    """The stacks that aren't deployed as the source has them, because that definition was rolled back."""
 
 
 class NewerImageView(View, frozen=True, kw_only=True):

@@ -1,6 +1,7 @@
 """Snapshots before updates, rollbacks with data and rehearsals, as a user of the simulated cluster sees them."""
 
 import json
+import re
 
 import pytest
 
@@ -66,7 +67,24 @@ def test_an_undone_migration_runs_again_when_its_release_returns(user):
     assert user.migrations() == [1]
     user.advance(commit(user.run, user.run.release))
     user.wait(30)
+    assert user.migrations() == [1], "a commit that leaves the stack alone doesn't end the hold"
+    (retry,) = re.findall(r"`stackd (rollback app --to \d+)`", user.stackd("status", None))
+    user.stackd(f"{retry} --yes")
     assert user.migrations() == [1, 2]
+
+
+@pytest.mark.parametrize("release", ["release-failing-over", "break-data"])
+def test_one_stack_gets_its_data_back_after_a_commit_that_left_it_alone(user, release):
+    user.play(release)
+    user.advance(commit(user.run, user.run.release))
+    user.wait(30)
+    (volume,) = json.loads(user.stackd("rollback app --with-data --dry-run -o json"))["volumes"]
+    user.world.permitted.append(user.world.target.stored[volume["snapshot"]].rows.__eq__)
+    user.stackd("rollback app --with-data --yes")
+    user.wait(30)
+    assert user.migrations() == [1]
+    assert "--with-data" not in user.stackd("status", None)
+    assert "(held)" in user.stackd("history app")
 
 
 def test_a_rollback_to_an_undone_release_saves_the_data_and_migrates_it_again(user):

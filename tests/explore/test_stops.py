@@ -31,7 +31,6 @@ def test_a_release_of_a_stopped_service_starts_without_a_canary():
 def test_commands_for_whole_sources_name_the_source_of_a_stack():
     with simulation(SHAPES["stop-first"], seed=1) as (run, advance):
         assert f"`stackd sync {SOURCE}`" in advance(enter(run, f"sync {STACK}")).output
-        assert f"`stackd rollback --source={SOURCE}`" in advance(enter(run, f"rollback {STACK}")).output
 
 
 def test_a_stopped_service_holds_up_no_commit_that_leaves_it_alone():

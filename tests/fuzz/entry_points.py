@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control import actions, cluster_file, commits, environment_keys, restores, runs, sign_ins, urls
+from stackd.api.control import actions, cluster_file, commits, environment_keys, releases, restores, runs, sign_ins, urls
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
@@ -164,6 +164,11 @@ _OPERATIONS = (
     (sign_ins.SIGN_INS, {"user": "ci"}),
     (sign_ins.REVOKE_SIGN_INS, {"user": "ci"}),
     (restores.SKIP_BACKUP, {"name": "shop"}),
+    (releases.RELEASES, {"stack": "shop"}),
+    (releases.PREVIEW_STACK_ROLLBACK, {"stack": "shop", "to": "1"}),
+    (releases.ROLLBACK_STACK, {"stack": "shop", "to": "1"}),
+    (releases.PREVIEW_STACK_DATA_ROLLBACK, {"stack": "shop", "to": "1"}),
+    (releases.START_STACK_DATA_ROLLBACK, {"stack": "shop", "to": "1"}),
     (restores.PREVIEW_DATA_ROLLBACK, {}),
     (restores.START_DATA_ROLLBACK, {}),
     (restores.DATA_ROLLBACK, {}),

@@ -9,6 +9,9 @@ from stackd.api.rpc.method import Message, Unary, methods_in
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
 
+MIN_PREFIX_LENGTH = 4
+"""Minimum length of a commit hash prefix by which a user can name a past deployment."""
+
 
 class RevisionChangeView(View, frozen=True, kw_only=True):
     """One change that a deployment made to a service. `action` is create | update | remove. For an update, `field` is the key
@@ -57,6 +60,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     - `kept`: the cluster still stores everything that the revision deployed.
     - `back_from`: the commit from which a user rolled back to this revision.
     - `snapshots`: the snapshots that were taken before it, as far as they are kept.
+    - `changed`: the stacks that it released or removed, or None if an earlier stackd has recorded it.
     - `left`: stacks that the revision changes, but that were waiting for an approval or a deploy window.
     """
 
@@ -82,6 +86,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     newer: str = ""
     phases: tuple[PhaseView, ...] = ()
     snapshots: tuple[SavedVolumeView, ...] = ()
+    changed: tuple[str, ...] | None = None
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):
@@ -140,6 +145,8 @@ class RollbackPreview(View, frozen=True, kw_only=True):
     changes: tuple[RevisionChangeView, ...]
     skipped: tuple[RevisionView, ...] = ()
     warnings: tuple[str, ...] = ()
+    release: int = 0
+    """For the rollback of one stack, the number of the target. `latest` then identifies the stack's latest release."""
 
 
 PREVIEW_ROLLBACK = Unary("Control.PreviewRollback", RollbackRevisionRequest, RollbackPreview, needs=UserRole.VIEWER)

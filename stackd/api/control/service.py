@@ -18,6 +18,7 @@ from stackd.api.control.images import PUSHED_IMAGE_METHODS
 from stackd.api.control.ingress import INGRESS_METHODS
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
+from stackd.api.control.releases import RELEASE_METHODS
 from stackd.api.control.restores import RESTORE_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
 from stackd.api.control.runs import RUN_METHODS
@@ -533,6 +534,7 @@ METHODS = (
     *methods_in(globals()),
     *SOURCE_METHODS,
     *REVISION_METHODS,
+    *RELEASE_METHODS,
     *PLAN_METHODS,
     *ACTION_METHODS,
     *CLUSTER_FILE_METHODS,

@@ -119,7 +119,7 @@ class ActionHandlers:
         command = replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
 
         async def write() -> None:
-            await self._revisions.fetch_contents(rollback)
+            await self._revisions.fetch_contents(command.stacks)
             await ConditionalWriter(self._writer, precondition).execute(command)
 
         return _Planned(plan, write)

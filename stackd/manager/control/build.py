@@ -33,6 +33,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.apply import AcceptUploads, DeployHandlers, refuse_uploads
 from stackd.manager.deploy.data_rollback import DataRollbackHandlers
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.releases import ReleaseHandlers
 from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
 from stackd.manager.deploy.sops_keys import SopsKeyHandlers
 from stackd.manager.dispatcher.session import SessionLookup
@@ -106,6 +107,7 @@ class Control(DaemonHandlers):
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
             DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads),
             revisions,
+            ReleaseHandlers(writer, revisions),
             DataRollbackHandlers(writer, revisions, backups),
             RehearsalHandlers(writer),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),

@@ -49,5 +49,8 @@ def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str
         return "error"
     if any(not (source.seen or source.promotion) for source in sources):
         return "unknown"
-    waiting = any(source.held_prune or source.awaits or source.hold or source.waits or source.promotion for source in sources)
+    waiting = any(
+        source.held_prune or source.awaits or source.hold or source.held_stacks or source.waits or source.promotion
+        for source in sources
+    )
     return "out-of-sync" if waiting or any(stack.sync != "synced" for stack in stacks) else "synced"

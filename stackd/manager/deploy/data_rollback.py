@@ -10,12 +10,13 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from stackd.api.control import restores
+from stackd.api.control import releases, restores
 from stackd.api.control.revisions import RollbackRevisionRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.base.errors import NotFound, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.engine.admit.commands.data_rollback import MIGRATION_RUNS, data_users
+from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.restore_inputs import CancelDataRollback, ReportDataRollback, SkipCheckpoint, StartDataRollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down
@@ -27,8 +28,9 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
-from stackd.manager.deploy.rollback_snapshots import present_copy, returning_volumes
+from stackd.manager.deploy.rollback_snapshots import present_copy, returning_volumes, volumes_of_release
 from stackd.manager.views.restores import data_rollback_view, returning_view
 from stackd.manager.volumes.backups import VolumeBackups, is_transient
 
@@ -42,6 +44,7 @@ class DataRollbackHandlers:
     def __init__(self, writer: Writer, revisions: RevisionHandlers, backups: VolumeBackups) -> None:
         self._writer = writer
         self._revisions = revisions
+        self._releases = ReleaseHandlers(writer, revisions)
         self._backups = backups
 
     @handles(restores.PREVIEW_DATA_ROLLBACK)
@@ -57,17 +60,43 @@ class DataRollbackHandlers:
     @handles(restores.START_DATA_ROLLBACK)
     async def start(self, request: RollbackRevisionRequest, caller: Caller) -> restores.DataRollbackView:
         request = _with_default_target(self._writer.view, request)
-        await self._revisions.fetch_contents(plan_rollback(self._writer.view, request))
+        await self._revisions.fetch_contents(plan_rollback(self._writer.view, request).manifests.values())
         self._revisions.preview(request)  # refuse now what would be refused after the download
         target = plan_rollback(self._writer.view, request).target
         by_stack = returning_volumes(self._writer.view, target)
         newest_first = sorted((one for found in by_stack.values() for one in found), key=lambda one: -one.saved.at)
         volumes = tuple({(one.saved.name, one.node_id): one for one in newest_first}.values())  # stacks may share one
-        for one in volumes:
-            self._backups.operations(one.node_id)
-        await self._writer.execute(
-            StartDataRollback(target=target.id, stacks=tuple(by_stack), volumes=volumes, principal=caller.principal)
+        return await self._start(
+            StartDataRollback(target=target.id, stacks=tuple(by_stack), volumes=volumes, principal=caller.principal), caller
         )
+
+    @handles(releases.PREVIEW_STACK_DATA_ROLLBACK)
+    async def preview_stack(self, request: releases.RollbackStackRequest, caller: Caller) -> restores.DataRollbackPreview:
+        view = self._writer.view
+        plan = plan_stack_rollback(view, request, with_data=True)
+        volumes = volumes_of_release(view, plan.history, *plan.command.stacks)[request.stack]
+        return restores.DataRollbackPreview(
+            rollback=self._releases.preview(plan, with_data=True), volumes=tuple(returning_view(view, one) for one in volumes)
+        )
+
+    @handles(releases.START_STACK_DATA_ROLLBACK)
+    async def start_stack(self, request: releases.RollbackStackRequest, caller: Caller) -> restores.DataRollbackView:
+        await self._revisions.fetch_contents(plan_stack_rollback(self._writer.view, request, with_data=True).command.stacks)
+        plan = plan_stack_rollback(self._writer.view, request, with_data=True)
+        self._releases.preview(plan)  # refuse now what would be refused after the download
+        command = StartDataRollback(
+            target=plan.target.revision,
+            release=plan.target.key,
+            stacks=(request.stack,),
+            volumes=volumes_of_release(self._writer.view, plan.history, *plan.command.stacks)[request.stack],
+            principal=caller.principal,
+        )
+        return await self._start(command, caller)
+
+    async def _start(self, command: StartDataRollback, caller: Caller) -> restores.DataRollbackView:
+        for one in command.volumes:
+            self._backups.operations(one.node_id)
+        await self._writer.execute(command)
         return await self.current(Empty(), caller)
 
     @handles(restores.DATA_ROLLBACK)
@@ -92,6 +121,9 @@ def _with_default_target(view: View, request: RollbackRevisionRequest) -> Rollba
     """Stay at a revision that a rollback or revert has restored, since only its data is left to restore."""
     sources = {row.source for row in view.revisions.values() if row.source and request.source in ("", row.source)}
     latest = latest_revision(view, sources.pop()) if len(sources) == 1 and not request.revision else None
+    if latest is not None and latest.back_from and latest.is_partial and latest.changed:
+        message = f"cannot choose a revision: only {', '.join(latest.changed)} was rolled back, and not its whole source"
+        raise Refused("revision.whose", message, hint=f"run `stackd rollback {latest.changed[0]} --with-data`")
     return replace(request, revision=latest.id) if latest is not None and latest.back_from else request
 
 
@@ -122,8 +154,7 @@ class DataRollbackRunner:
             name = await self._backups.download(volume, rollback.id)
             await execute(report(volume=replace(volume, kept=(name,))))
         elif rollback.phase is RollbackPhase.DOWNLOADING:
-            plan = plan_rollback(view, RollbackRevisionRequest(revision=rollback.target, approve_prune=True))
-            await execute(replace(rollback_command(view, plan), principal=rollback.principal, data_rollback=rollback.id))
+            await execute(replace(_deployment_of(view, rollback), principal=rollback.principal, data_rollback=rollback.id))
         elif _is_stopping(view, rollback):
             await asyncio.sleep(POLL_SECONDS)
         elif volume := next((one for one in rollback.volumes if not one.is_exchanged), None):
@@ -143,6 +174,13 @@ class DataRollbackRunner:
         else:
             await self._writer.execute(ReportDataRollback(id=rollback.id, error=error.message))
             await asyncio.sleep(RETRY_SECONDS)
+
+
+def _deployment_of(view: View, rollback: DataRollback) -> DeployRevision:
+    if rollback.release:
+        stack, _, number = rollback.release.rpartition("/")
+        return plan_stack_rollback(view, releases.RollbackStackRequest(stack=stack, to=number)).command
+    return rollback_command(view, plan_rollback(view, RollbackRevisionRequest(revision=rollback.target, approve_prune=True)))
 
 
 def _reason_to_give_up(view: View, rollback: DataRollback) -> str:

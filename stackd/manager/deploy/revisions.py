@@ -4,18 +4,20 @@ its stacks at once, from their stored definitions.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from stackd.api.control.revisions import (
     DIFF,
+    MIN_PREFIX_LENGTH,
     PREVIEW_ROLLBACK,
     ROLLBACK_REVISION,
     DiffRequest,
     DiffView,
     RevisionChangeView,
+    RevisionView,
     RollbackPreview,
     RollbackRevisionRequest,
     RollbackRevisionResponse,
@@ -25,7 +27,14 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.forecast import forecast
-from stackd.engine.outcome.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
+from stackd.engine.outcome.revisions import (
+    can_restore,
+    has_converged,
+    inherited_failure,
+    last_good_revision,
+    latest_revision,
+    rejected_releases,
+)
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.definitions import as_defined, has_definition
@@ -44,9 +53,6 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view
 from stackd.spec.changes import changed_fields, summarize_change
 from stackd.spec.mounts import contents_of
-
-MIN_PREFIX_LENGTH = 4
-"""Minimum length of a commit hash prefix by which a user can name a past deployment."""
 
 _LIST_HINT = "run `stackd history` to list recent revisions"
 
@@ -97,19 +103,28 @@ class RevisionHandlers:
         `with_data` also get their data back.
         """
         view = self._view
-        target, manifests, gone = rollback = plan_rollback(view, request)
-        trial = forecast(self._writer.store.fork(), (rollback_command(view, rollback),), view.now, ahead=False)
-        accepted(trial.replies[0])
+        target, manifests, _ = rollback = plan_rollback(view, request)
+        changes, warnings = self.try_out(rollback_command(view, rollback), with_data)
         later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
         later = [row for row in later if not row.back_from and not manifests.keys().isdisjoint(row.stacks)]
         later.sort(key=lambda row: (row.created_at, row.id), reverse=True)
         return RollbackPreview(
             target=revision_view(view, target),
             latest=_latest_id(view, target.source),
-            changes=tuple(_rollback_changes(view, trial.view, (*manifests, *gone))),
+            changes=changes,
             skipped=tuple(revision_view(view, row) for row in later),
-            warnings=tuple(_rollback_warnings(view, trial.view, rollback, with_data)),
+            warnings=(*_target_warnings(view, target), *warnings),
         )
+
+    def try_out(
+        self, command: DeployRevision, with_data: Collection[str]
+    ) -> tuple[tuple[RevisionChangeView, ...], tuple[str, ...]]:
+        """Run a rollback on a copy of the state, and return its changes and warnings. Raises its refusals."""
+        view = self._view
+        trial = forecast(self._writer.store.fork(), (command,), view.now, ahead=False)
+        accepted(trial.replies[0])
+        changes = _rollback_changes(view, trial.view, (*command.stack_names, *command.prune))
+        return tuple(changes), tuple(_rollback_warnings(view, trial.view, command, with_data))
 
     @handles(ROLLBACK_REVISION)
     async def roll_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
@@ -118,33 +133,32 @@ class RevisionHandlers:
         Raises NotFound("revision.unknown"), Refused if its stack definitions are no longer stored or most stacks would be
         removed, or Unavailable if the repository files that it mounts are gone.
         """
+        rollback = plan_rollback(self._view, request)
+        await self.fetch_contents(rollback.manifests.values())
+        return await self.submit(rollback_command(self._view, rollback), revision_view(self._view, rollback.target), caller)
+
+    async def submit(self, command: DeployRevision, target: RevisionView, caller: Caller) -> RollbackRevisionResponse:
+        """Carry out the rollback to `target` with the caller's rights, and return what a client has to wait for."""
         view = self._view
-        target, manifests, gone = rollback = plan_rollback(view, request)
-        services = tuple(
-            view.full_service_name(stack.name, service.name)
-            for stack in manifests.values()
-            for service in stack.services
-            if service.settings.mode not in JOB_MODES  # jobs don't run again
+        kept = {view.full_service_name(stack.name, one.name): one for stack in command.stacks for one in stack.services}
+        services = tuple(name for name, one in kept.items() if one.settings.mode not in JOB_MODES)  # jobs don't run again
+        present = {row.name for stack in (*command.prune, *command.stack_names) for row in view.services_of_stack(stack)}
+        reply = accepted(
+            await self._writer.submit(msgspec.structs.replace(command, principal=caller.principal, role=caller.role))
         )
-        kept = {view.full_service_name(stack.name, service.name) for stack in manifests.values() for service in stack.services}
-        leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
-        left = _current_commit(view, target.source)
-        command = msgspec.structs.replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
-        await self.fetch_contents(rollback)
-        reply = accepted(await self._writer.submit(command))
-        revision = self._view.revisions.get(reply.revision) or target
+        revision = self._view.revisions.get(reply.revision)
         return RollbackRevisionResponse(
-            revision=revision_view(view, revision),
-            left=left,
+            revision=revision_view(self._view, revision) if revision is not None else target,
+            left=command.back_from or command.label,
             changed=reply.changed,
             services=services,
             submissions=tuple(self._submission(name) for name in services),
-            gone=tuple(sorted(leaving)),
+            gone=tuple(sorted(present - kept.keys())),
         )
 
-    async def fetch_contents(self, rollback: Rollback) -> None:
-        """Wait until this manager has the repository files that a rollback's services mount."""
-        specs = (self._view.specs.get(service.spec) for stack in rollback.manifests.values() for service in stack.services)
+    async def fetch_contents(self, stacks: Iterable[StackManifest]) -> None:
+        """Wait until this manager has the repository files that the services of `stacks` mount."""
+        specs = (self._view.specs.get(service.spec) for stack in stacks for service in stack.services)
         await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
 
     def _submission(self, name: str) -> int:
@@ -239,25 +253,30 @@ def _is_not_run(before: Service, after: Service) -> bool:
     return after.next.skips_run if after.next else after.current_skip is not None or after.iteration == before.iteration
 
 
-def _rollback_warnings(view: View, after: View, rollback: Rollback, with_data: Collection[str]) -> Iterator[str]:
-    """Yield warnings about a rollback: a target revision that never converged, volumes that would be left unused, and jobs
-    whose effects are not undone.
-    """
-    target, manifests, gone = rollback
-    stored = PreparedStacks(manifests=tuple(manifests.values()), specs=(), blobs=())
-    yield from (one.description for one in orphaned_volumes(view, stored, gone))
+def _target_warnings(view: View, target: Revision) -> Iterator[str]:
+    """Yield a warning if a revision never converged, or else for each of its releases that is held or never worked."""
     if not has_converged(view, target.source, target.label):
         cause = inherited_failure(view, target) or target
         result = f"{cause.state.replace('_', ' ')}: {cause.message}" if cause.message else cause.state
         yield f"{target.label[:12]} was never deployed successfully in full ({result})"
-    for stack in manifests.values():
+        return
+    for one in rejected_releases(view, target, latest_revision(view, target.source) or target):
+        yield f"release {one.number} of {one.stack} {'was rolled back' if one.has_worked else 'has never worked'}"
+
+
+def _rollback_warnings(view: View, after: View, command: DeployRevision, with_data: Collection[str]) -> Iterator[str]:
+    """Yield warnings about volumes that a rollback would leave unused, and jobs whose effects it doesn't undo."""
+    stored = PreparedStacks(manifests=command.stacks, specs=(), blobs=())
+    yield from (one.description for one in orphaned_volumes(view, stored, command.prune))
+    for stack in command.stacks:
         for one in stack.services:
             service = view.service_named(f"{stack.name}_{one.name}")
             if service is None or (later := after.service_named(service.name)) is None:
                 continue
             if stack.name not in with_data and _is_not_run(service, later) and not has_definition(view, service, one):
                 yield f"the job {service.name} is not run again, and the effects of its newer version are not undone"
-    for job in (row for stack in (*manifests, *gone) for row in after.services_of_stack(stack) if is_finishing(row)):
+    stacks = (*command.stack_names, *command.prune)
+    for job in (row for stack in stacks for row in after.services_of_stack(stack) if is_finishing(row)):
         yield f"the job {job.name} is still running, and its change waits until that attempt has ended"
 
 
@@ -270,11 +289,11 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
     rows = [row for row in view.revisions.values() if source in ("", row.source)]
     found = [row for row in rows if row.label.startswith(name)] or [row for row in rows if row.id.startswith(name)]
     if not found or (len(name) < MIN_PREFIX_LENGTH and all(row.label != name for row in found)):
-        hint = f"{_LIST_HINT}, or use `stackd service rollback` for a single service"
+        hint = f"{_LIST_HINT}, or `stackd stack ls` to list the stacks"
         raise NotFound("revision.unknown", f'revision "{name}" not found', hint=hint)
     if len({row.label for row in found}) > 1:
         raise Refused("revision.ambiguous", f'several commits begin with "{name}"', hint="use a longer prefix")
-    return max(found, key=lambda row: (bool(row.manifests), row.created_at, row.id))
+    return max(found, key=lambda row: (bool(row.manifests), not row.is_partial, row.created_at, row.id))
 
 
 def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Revision:
@@ -329,13 +348,14 @@ def _last_good(view: View, source: str) -> Revision:
     rollbacks go further back.
     """
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
+    sources = {name for name in sources if name in view.sources} or sources
     if len(sources) > 1 and (own := managing_source(view)) and not any(row.stacks for row in revisions_of(view, own.name)):
         sources.discard(own.name)  # a cluster file is never rolled back
     if not sources:
-        raise Refused("revision.whose", "no source has deployed anything", hint=f"specify a revision: {_LIST_HINT}")
+        raise Refused("revision.whose", "no source has deployed anything", hint=f"specify a stack or a revision: {_LIST_HINT}")
     if len(sources) > 1:
         message = f"there are revisions of several sources: {', '.join(sorted(sources))}"
-        raise Refused("revision.whose", message, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
+        raise Refused("revision.whose", message, hint="name a stack or a revision, or choose a source with --source")
     (source,) = sources
     good = last_good_revision(view, source)
     if good is None:
@@ -352,7 +372,7 @@ def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:
     found = {row.stack.name: row.stack for row in rows if row is not None}
     if len(found) != len(revision.stacks):
         message = f"the stacks of revision {revision.label[:12]} are no longer stored"
-        raise Refused("revision.gone", message, hint="the cluster keeps the last 50 revisions; revert to older commits in git")
+        raise Refused("revision.gone", message, hint="run `stackd history STACK` for its releases, or revert in git")
     return found
 
 

@@ -1,10 +1,16 @@
-"""Chooses the snapshots that fit the revision of a rollback with data. No I/O."""
+"""Chooses the snapshots that fit the target of a rollback with data. No I/O."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from stackd.base.errors import Refused
+from stackd.base.time import Instant
 from stackd.engine.state.data_operations import Checkpoint, ReturningVolume, SavedVolume
+from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Revision
+from stackd.engine.state.release_history import releases_with
+from stackd.engine.state.releases import Release
 from stackd.engine.state.stack_data import copies_in_use, stack_data
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
@@ -18,9 +24,21 @@ def returning_volumes(view: View, target: Revision) -> dict[str, tuple[Returning
     because a later one would hold data that the revision may not understand.
     """
     deployment = _last_replaced(view, target)
-    if found := {stack: one for stack in deployment.stacks if (one := _checkpoint_after(view, deployment, stack))}:
+    return _snapshots_after(view, deployment.stacks, deployment.created_at, target.label)
+
+
+def volumes_of_release(view: View, history: Sequence[Release], stack: StackManifest) -> dict[str, tuple[ReturningVolume, ...]]:
+    """Return `returning_volumes` for the release of one stack that has the content `stack`."""
+    same = releases_with(view, history, stack)
+    renewed = {one.number - 1 for one in same}
+    replaced_at = max((one.replaced_at for one in same if one.number not in renewed), default=0)
+    return _snapshots_after(view, (stack.name,), Instant(replaced_at - 1) if replaced_at else view.now, same[-1].label)
+
+
+def _snapshots_after(view: View, stacks: Sequence[str], ran_at: Instant, label: str) -> dict[str, tuple[ReturningVolume, ...]]:
+    if found := {stack: one for stack in stacks if (one := _checkpoint_after(view, stack, ran_at, label))}:
         return {stack: tuple(_returning(view, saved) for saved in one.saved) for stack, one in found.items()}
-    message = f"cannot roll back data: no update since {target.label[:12]} has taken a snapshot (backup.before_update)"
+    message = f"cannot roll back data: no update since {label[:12]} has taken a snapshot (backup.before_update)"
     raise Refused("rollback.data.missing", message, hint=_BY_HAND)
 
 
@@ -36,10 +54,10 @@ def _last_replaced(view: View, target: Revision) -> Revision:
     return max(own, key=lambda row: row.created_at, default=target)
 
 
-def _checkpoint_after(view: View, deployment: Revision, stack: str) -> Checkpoint | None:
-    first = next((one for one in stack_data(view, stack).checkpoints if one.at > deployment.created_at), None)
-    if first is not None and (first.since > deployment.created_at or not first.saved):
-        message = f"cannot roll back data: the snapshot of {stack} at {deployment.label[:12]} was not taken, or is not kept"
+def _checkpoint_after(view: View, stack: str, ran_at: Instant, label: str) -> Checkpoint | None:
+    first = next((one for one in stack_data(view, stack).checkpoints if one.at > ran_at), None)
+    if first is not None and (first.since > ran_at or not first.saved):
+        message = f"cannot roll back data: the snapshot of {stack} at {label[:12]} was not taken, or is not kept"
         raise Refused("rollback.data.missing", message, hint=_BY_HAND)
     return first
 

@@ -13,6 +13,7 @@ from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.releases import StackHold
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -122,8 +123,8 @@ def undo_drift_step(view: View, name: str) -> str:
 
 
 def rollback_command(view: View, service: Service) -> str:
-    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole commit
-    rather than just that service, so that the cluster still matches one commit.
+    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole stack, which
+    its source then leaves alone.
     """
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
@@ -132,4 +133,13 @@ def rollback_command(view: View, service: Service) -> str:
     has_converged = revision is not None and revision.state is RevisionState.CONVERGED
     if service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at):
         return f"stackd service rollback {service.name} --override"  # no commit has made the change
+    if view.stored_releases(stack.name):
+        return f"stackd rollback {stack.name}"
     return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")
+
+
+def retry_command(source: str, hold: StackHold) -> str:
+    """Return the command that gives a held stack what its source has, and if possible frees no other stack."""
+    if not hold.definition:
+        return f"stackd stack rm {hold.stack} --override"
+    return f"stackd rollback {hold.stack} --to {hold.release}" if hold.release else f"stackd source resume {source}"

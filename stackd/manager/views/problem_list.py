@@ -40,6 +40,7 @@ from stackd.manager.views.problems import (
     source_problems,
     stack_problems,
 )
+from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.users import user_problems
@@ -64,6 +65,7 @@ FINDERS = (
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
     Finder("backups", backup_problems),
+    Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("drills", drill_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("users", lambda view, _now: user_problems(view)),
@@ -113,7 +115,9 @@ def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> Prob
     if not own or own[-1].state not in FAILURES:
         return problem
     if snapshots_before(view, own[-1]):
-        hint = f"to undo its changes to the data too, run `stackd rollback --source {source.name} --with-data`"
+        changed = own[-1].changed or ()
+        target = changed[0] if len(changed) == 1 else f"--source {source.name}"
+        hint = f"to undo its changes to the data too, run `stackd rollback {target} --with-data`"
         was_undone = (
             view.cluster and (last := view.cluster.data_rollback) and last.started_at > own[-1].created_at and not last.error
         )

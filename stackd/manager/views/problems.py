@@ -19,6 +19,7 @@ from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
+from stackd.engine.outcome.holds import hold_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
@@ -44,6 +45,7 @@ from stackd.manager.views.hints import (
     advice_on_entry_port,
     advice_on_node,
     format_advice,
+    retry_command,
     rollback_command,
     undo_drift_step,
 )
@@ -362,6 +364,8 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
     if rollout is not None and rollback_cause(view, service):
         kind, since, why = "rolled-back", rollout.started_at, rollout.cause
         what, then = "was rolled back to its previous version", "deploy a version that works"
+        if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
+            then += f"; to try the same one again, run `{retry_command(source.name, hold)}`"
     elif service.override and stack is not None:
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
         what, then = "was changed by hand", undo_drift_step(view, stack.owner.source)
@@ -481,6 +485,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
         )
         why = f"{went}; syncing resumes with the next commit"
+        if source.held_stacks:
+            why += f", and for {', '.join(source.held_stacks)} with the next change of that stack"
         yield problem(
             "held",
             ACT if has_failed else KNOW,

@@ -19,7 +19,7 @@ from stackd.engine.state.data_operations import (
     SavedVolume,
 )
 from stackd.engine.state.model import Revision
-from stackd.engine.state.stack_data import active_rehearsal, stack_data
+from stackd.engine.state.stack_data import active_rehearsal, stack_data, target_of
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.backups import names_for_replaced_data
@@ -45,8 +45,9 @@ def returning_view(view: View, volume: ReturningVolume) -> SavedVolumeView:
 
 
 def data_rollback_view(view: View, rollback: DataRollback) -> DataRollbackView:
-    target = view.revisions.get(rollback.target)
-    rows = (row for stack in (target.stacks if target else rollback.stacks) for row in view.services_of_stack(stack))
+    target = target_of(view, rollback)
+    stacks = target.stacks if isinstance(target, Revision) else rollback.stacks
+    rows = (row for stack in stacks for row in view.services_of_stack(stack))
     return DataRollbackView(
         id=rollback.id,
         commit=target.label if target is not None else "",

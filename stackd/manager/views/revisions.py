@@ -106,6 +106,7 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         snapshots=snapshots_before(view, revision),
         approved_by=revision.approved_by,
         left=revision.left,
+        changed=revision.changed,
         phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),
         evidence=tuple(_evidence_view(view, one) for one in revision.evidence),
     )

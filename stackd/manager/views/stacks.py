@@ -8,6 +8,7 @@ from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, S
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
 from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
@@ -129,6 +130,7 @@ def source_view(
         credentials=source.credentials.parts if source.credentials else (),
         suspended=_suspension_view(source.suspension) if source.suspension else None,
         hold=_hold_view(source.hold) if source.hold else None,
+        held_stacks=tuple(hold.stack for hold in holds_of(view, source)),
         needs_approval=source.needs_approval,
         awaits=_awaits(source, status),
         reverts=reverts,

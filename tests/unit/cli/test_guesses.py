@@ -28,7 +28,7 @@ GUESSES = {
     "set image deployment/shop_web web=nginx:2": "service update shop_web --image nginx:2",
     "rollout restart deployment/web -n shop": "service restart shop_web",
     "wait --for=condition=ready deployment/web --timeout=60": "wait web --timeout 60s",
-    "rollback --to 3f2a91c0": "rollback 3f2a91c0",
+    "rollback --revision 3f2a91c0": "rollback 3f2a91c0",
     "sync ops --dry-run": "plan --source ops",
     "get pods,svc": "status",
     "node drain host1": "node update host1 --availability drain",

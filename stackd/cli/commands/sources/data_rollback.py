@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from stackd.api.control.releases import START_STACK_DATA_ROLLBACK, RollbackStackRequest
 from stackd.api.control.restores import (
     CANCEL_DATA_ROLLBACK,
     DATA_ROLLBACK,
@@ -36,11 +37,14 @@ def describe_returning_data(preview: DataRollbackPreview, now: Instant) -> str:
 
 
 def roll_back_with_data(
-    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest, timeout: Duration | None
+    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest | RollbackStackRequest, timeout: Duration | None
 ) -> None:
     """Start the rollback and, unless `timeout` is None, wait until its services run."""
     earlier = daemon.call(SERVICES, ListRequest()).items
-    found = daemon.call(START_DATA_ROLLBACK, request)
+    if isinstance(request, RollbackStackRequest):
+        found = daemon.call(START_STACK_DATA_ROLLBACK, request)
+    else:
+        found = daemon.call(START_DATA_ROLLBACK, request)
     if timeout is None:
         click.echo(f"Started: {_CONTINUES}.", err=True)
     else:

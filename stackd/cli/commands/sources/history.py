@@ -8,13 +8,14 @@ from collections.abc import Iterator, Sequence
 import click
 import msgspec
 
-from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.control.releases import RELEASES, ReleasesRequest, StackReleaseView
+from stackd.api.control.revisions import MIN_PREFIX_LENGTH, EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
-from stackd.base.errors import NotFound
+from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.commands.stacks.source_plan import waiting_plan
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, format_details, table, truncate
 from stackd.cli.render.humanize import ago, count
@@ -27,7 +28,9 @@ _REVISION = 12
 _SUBJECT = 60
 
 
-@click.command(epilog=example("stackd history", "stackd history 8c0d2e1f", "stackd history --source main -o json"))
+@click.command(
+    epilog=example("stackd history", "stackd history shop", "stackd history 8c0d2e1f", "stackd history --source main -o json")
+)
 @click.argument("revision", default="", metavar="[REVISION|STACK]", shell_complete=complete_target)
 @click.option("--source", default="", metavar="NAME", help="Only list the deployed revisions of this git source.")
 @click.option(
@@ -37,19 +40,21 @@ _SUBJECT = 60
 @host_option
 @pass_invocation
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
-    """List recent revisions, or show the changes of one.
+    """List recent revisions or a stack's releases, or show one revision.
 
-    REVISION is a commit hash or prefix; a stack or service lists the revisions of that stack. Rejected and superseded commits
+    REVISION is a commit hash or prefix; a stack or service lists the releases of that stack. Rejected and superseded commits
     are listed too. For a commit that is waiting to be deployed, the changes that it would make are shown.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
-        try:
-            one = _find_revision(found, revision) if revision else None
-        except NotFound:
-            if (target := Resolver(daemon).find(revision)) is None:
-                raise
-            one, found = None, tuple(other for other in found if target.stack in other.stacks)[:limit]
+        target = Resolver(daemon).find(revision) if revision and not names_revision(found, revision) else None
+        if target is not None and (releases := _releases_of(daemon, target.stack)):
+            shown = [release for release in releases if source in ("", release.source)][:limit]
+            print_list(invocation, "RevisionList", shown, lambda wide: _release_table(shown, invocation.now(), wide=wide))
+            return
+        if target is not None:
+            found = tuple(other for other in found if target.stack in other.stacks)[:limit]
+        one = _find_revision(found, revision) if revision and target is None else None
         is_newest = one is not None and one is next(other for other in found if other.source == one.source)
         waits = one is not None and (one.result == "waiting" or (bool(one.left) and is_newest))
         plan = waiting_plan(daemon, one.source, one.commit) if one is not None and waits else None
@@ -63,6 +68,43 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             click.echo(f"\n{plan_text(plan)}")
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
+
+
+def names_revision(revisions: Sequence[RevisionView], name: str) -> bool:
+    """Return True if `name` stands for a revision even if a stack has that name. `db` may begin a commit by chance."""
+    keys = (key for one in revisions for key in (one.commit, one.id))
+    return any(key == name or (len(name) >= MIN_PREFIX_LENGTH and key.startswith(name)) for key in keys)
+
+
+def _releases_of(daemon: Daemon, stack: str) -> Sequence[StackReleaseView]:
+    """Return the releases of a stack, or none from an older manager, which knows only revisions."""
+    try:
+        return daemon.call(RELEASES, ReleasesRequest(stack=stack)).items
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        return ()
+
+
+def _release_table(releases: Sequence[StackReleaseView], now: Instant, *, wide: bool) -> str:
+    def images(release: StackReleaseView) -> str:
+        names = dict.fromkeys(release.images.values())
+        return ", ".join(names) if wide else truncate(", ".join(name.rpartition("/")[2] for name in names), _SUBJECT)
+
+    rows = [
+        (
+            f"{one.number}{' (current)' if one.is_current else ' (held)' if one.is_held else ''}",
+            one.commit[:_REVISION],
+            ago(one.deployed_at, now),
+            one.result.replace("_", " "),
+            images(one),
+            truncate(f"(rollback to {one.restores}) {one.subject}" if one.restores else one.subject, _SUBJECT),
+            *((one.source, one.author, describe_principal(one.principal), _duration(one)) if wide else ()),
+        )
+        for one in releases
+    ]
+    headers = ("RELEASE", "REVISION", "DEPLOYED", "RESULT", "IMAGES", "SUBJECT")
+    return table((*headers, "SOURCE", "AUTHOR", "DEPLOYED BY", "TOOK") if wide else headers, rows)
 
 
 def _find_revision(revisions: Sequence[RevisionView], name: str) -> RevisionView:

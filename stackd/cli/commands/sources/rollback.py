@@ -1,15 +1,19 @@
-"""`stackd diff` and `stackd rollback`: compare two deployed revisions of the stacks, or roll back to an earlier one."""
+"""`stackd diff` and `stackd rollback`: compare two deployed revisions of the stacks, or roll back a stack or a source."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import click
 import msgspec
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
+from stackd.api.control.releases import (
+    PREVIEW_STACK_DATA_ROLLBACK,
+    PREVIEW_STACK_ROLLBACK,
+    ROLLBACK_STACK,
+    RollbackStackRequest,
+)
 from stackd.api.control.restores import PREVIEW_DATA_ROLLBACK
 from stackd.api.control.revisions import (
     DIFF,
@@ -26,7 +30,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.data_rollback import cancel_rollback, describe_returning_data, roll_back_with_data
-from stackd.cli.commands.sources.history import change_line
+from stackd.cli.commands.sources.history import change_line, names_revision
 from stackd.cli.commands.stacks.source_plan import waiting_source
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -34,13 +38,15 @@ from stackd.cli.core.options import example, host_option, output_option, wait_op
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import plan_text
-from stackd.cli.targets import Resolver, Target, hint_with, source_of
+from stackd.cli.targets import Resolver, complete_target, hint_with, source_of
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _REVISION = 12
 _COMMITS_SHOWN = 10
+
+_Request = RollbackRevisionRequest | RollbackStackRequest
 
 
 @click.command(
@@ -86,15 +92,16 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
 
 @click.command(
     epilog=example(
-        "stackd rollback",
-        "stackd rollback --dry-run",
+        "stackd rollback shop",
+        "stackd rollback shop --to 12 --dry-run",
+        "stackd rollback shop --with-data",
         "stackd rollback 8c0d2e1f",
-        "stackd rollback --with-data",
-        "stackd rollback --source shop --yes --detach",
+        "stackd rollback --source production --yes --detach",
     )
 )
-@click.argument("revision", default="")
-@click.option("--source", default="", metavar="NAME", help="Git source to roll back; required if there are several.")
+@click.argument("revision", default="", metavar="[STACK|REVISION]", shell_complete=complete_target)
+@click.option("--to", default="", metavar="RELEASE", help="Number or commit of a release from `stackd history STACK`.")
+@click.option("--source", default="", metavar="NAME", help="Git source to roll back as a whole, if there are several.")
 @click.option("--approve-prune", is_flag=True, help="Proceed even if the rollback removes most of the current stacks.")
 @click.option("--with-data", is_flag=True, help="Also restore the snapshots that `backup.before_update` took. Needs an admin.")
 @click.option("--cancel", is_flag=True, help="End a rollback with data that is in progress.")
@@ -107,6 +114,7 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
 def rollback(
     invocation: Invocation,
     revision: str,
+    to: str,
     source: str,
     approve_prune: bool,
     with_data: bool,
@@ -116,19 +124,24 @@ def rollback(
     detach: bool,
     timeout: Duration,
 ) -> None:
-    """Roll back all stacks to an earlier revision.
+    """Roll back a stack, or all stacks of a source.
 
-    REVISION is a commit hash or prefix from `stackd history`; the default is the last revision before the current one whose
-    services all ran. The changes are shown first, and on a terminal you are asked to confirm them. The git source stays at that
-    revision until it has a newer commit, or until `stackd source resume`. Only --with-data changes volumes.
+    A STACK returns to its last release that worked, or to the one that --to names. Otherwise all stacks of a source return to
+    REVISION, a commit hash or prefix from `stackd history`; the default is the last one that converged before the current one.
+
+    The changes are shown first, and on a terminal you are asked to confirm them. A stack stays rolled back until its definition
+    changes in its source, or until you return to the rejected release with --to. Only --with-data changes volumes.
     """
-    request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
-    if cancel and (dry_run or request != RollbackRevisionRequest()):
-        raise click.UsageError("--cancel cannot be combined with a revision, --source, --approve-prune or --dry-run")
-    with invocation.daemon() as daemon, _hinting_at_owner(daemon, revision):
+    whole = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
+    if cancel and (dry_run or to or whole != RollbackRevisionRequest()):
+        raise click.UsageError("--cancel cannot be combined with a name, --to, --source, --approve-prune or --dry-run")
+    if to and not revision:
+        raise click.UsageError(f"--to needs a stack; for a whole source, run `stackd rollback {to}`")
+    with invocation.daemon() as daemon:
         if cancel:
             cancel_rollback(daemon, invocation)
             return
+        request = _request_for(daemon, whole, to)
         if with_data:
             request = _previewed_with_data(daemon, invocation, request, dry_run=dry_run)
             if not dry_run:
@@ -136,14 +149,13 @@ def rollback(
                 roll_back_with_data(daemon, invocation, request, None if detach else timeout)
             return
         if dry_run:
-            preview = daemon.call(PREVIEW_ROLLBACK, request)
+            preview = _preview(daemon, request)
             click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(preview))
             return
         request = _confirmed(daemon, invocation, request, yes=yes)
         started = time.monotonic()
         earlier = daemon.call(SERVICES, ListRequest()).items
-        done = daemon.call(ROLLBACK_REVISION, request)
-        click.echo(_rollback_message(done), err=True)
+        done = _roll_back(daemon, request)
         if not detach:
             expectation = RolloutExpectation(
                 services=done.services,
@@ -160,60 +172,82 @@ def rollback(
         click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
 
 
-@contextmanager
-def _hinting_at_owner(daemon: Daemon, name: str) -> Iterator[None]:
-    """Suggest the right rollback if a revision's name is that of a stack or service. It may change other stacks too."""
-    try:
-        yield
-    except NotFound as error:
-        if (target := Resolver(daemon).find(name)) is None:
-            raise
-        if source := source_of(daemon, target):
-            error.hint = f"this rolls back all stacks of its source: {hint_with(name, [f'--source={source}'])}"
-        elif not target.is_stack:
-            error.hint = f"run `stackd service rollback {target.service_names[0]}`"
-        elif earlier := [one.id for one in _revisions_of(daemon, target)[1:] if one.result == "converged"]:
-            error.hint = hint_with(name, earlier[:1])
-        else:
-            error.hint = f"{target.name} has no earlier revision that worked; see `stackd history {target.name}`"
-        raise
+def _request_for(daemon: Daemon, whole: RollbackRevisionRequest, to: str) -> _Request:
+    """Return the request for one stack if the argument names a stack and no revision. Otherwise return `whole`."""
+    name = whole.revision
+    target = None if to or not name or _is_revision(daemon, whole) else Resolver(daemon).find(name)
+    if target is None and not to:
+        return whole
+    if target is not None and not target.is_stack and name != target.stack:
+        hint = f"run `stackd service rollback {target.service_names[0]}`"
+        if source_of(daemon, target):
+            hint = f"this rolls back its stack: {hint_with(name, [target.stack])}"
+        raise NotFound("revision.unknown", f'"{name}" is neither a stack nor a revision', hint=hint)
+    if whole.source or whole.approve_prune:
+        raise click.UsageError("--source and --approve-prune apply to a whole source, and cannot be combined with a stack")
+    return RollbackStackRequest(stack=target.stack if target is not None else name, to=to)
 
 
-def _revisions_of(daemon: Daemon, target: Target) -> list[RevisionView]:
-    return [one for one in daemon.call(HISTORY, HistoryRequest(limit=0)).items if target.stack in one.stacks]
+def _is_revision(daemon: Daemon, request: RollbackRevisionRequest) -> bool:
+    return names_revision(daemon.call(HISTORY, HistoryRequest(source=request.source, limit=0)).items, request.revision)
 
 
-def _confirmed(
-    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest, *, yes: bool
-) -> RollbackRevisionRequest:
+def _preview(daemon: Daemon, request: _Request) -> RollbackPreview:
+    if isinstance(request, RollbackStackRequest):
+        return daemon.call(PREVIEW_STACK_ROLLBACK, request)
+    return daemon.call(PREVIEW_ROLLBACK, request)
+
+
+def _as_previewed(request: _Request, preview: RollbackPreview, latest: str) -> _Request:
+    if isinstance(request, RollbackStackRequest):
+        return msgspec.structs.replace(request, to=str(preview.release), latest=latest)
+    return msgspec.structs.replace(request, revision=preview.target.id, latest=latest)
+
+
+def _confirmed(daemon: Daemon, invocation: Invocation, request: _Request, *, yes: bool) -> _Request:
     """Show what a rollback will change, and ask for confirmation on a terminal. Return the request for that rollback."""
     try:
-        preview = daemon.call(PREVIEW_ROLLBACK, request)
+        preview = _preview(daemon, request)
     except StackdError as error:
-        if error.code != "api.method.unknown":
+        if error.code != "api.method.unknown" or isinstance(request, RollbackStackRequest):
             raise
         click.echo("warning: the manager runs an older stackd, which cannot show the changes in advance", err=True)
         confirm(invocation, "Roll back?", yes=yes)
         return request
     click.echo(_format_preview(preview), err=True)
     confirm(invocation, f"Roll back to {preview.target.commit[:_REVISION]}?", yes=yes)
-    latest = preview.latest if will_ask(invocation, yes=yes) else ""
-    return msgspec.structs.replace(request, revision=preview.target.id, latest=latest)
+    return _as_previewed(request, preview, preview.latest if will_ask(invocation, yes=yes) else "")
 
 
-def _previewed_with_data(
-    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest, *, dry_run: bool
-) -> RollbackRevisionRequest:
+def _previewed_with_data(daemon: Daemon, invocation: Invocation, request: _Request, *, dry_run: bool) -> _Request:
     """Show what a rollback with data will change, and return the request for exactly that."""
-    preview = daemon.call(PREVIEW_DATA_ROLLBACK, request)
+    if isinstance(request, RollbackStackRequest):
+        preview = daemon.call(PREVIEW_STACK_DATA_ROLLBACK, request)
+    else:
+        preview = daemon.call(PREVIEW_DATA_ROLLBACK, request)
     text = f"{_format_preview(preview.rollback)}\n{describe_returning_data(preview, invocation.now())}"
     click.echo(document("DataRollbackPreview", preview) if dry_run and invocation.as_json else text, err=not dry_run)
-    return msgspec.structs.replace(request, revision=preview.rollback.target.id, latest=preview.rollback.latest)
+    return _as_previewed(request, preview.rollback, preview.rollback.latest)
+
+
+def _roll_back(daemon: Daemon, request: _Request) -> RollbackRevisionResponse:
+    """Submit a rollback, and say how long it holds."""
+    if isinstance(request, RollbackStackRequest):
+        done = daemon.call(ROLLBACK_STACK, request)
+        message, held = f"Returned {request.stack} to release {request.to}.", "It stays there"
+    else:
+        done = daemon.call(ROLLBACK_REVISION, request)
+        message, held = f"Rolled back to {done.revision.commit[:_REVISION]}.", "Each changed stack stays there"
+    if done.revision.source and done.left != done.revision.commit:
+        message += f" {held} until its definition changes in source {done.revision.source}."
+    click.echo(message, err=True)
+    return done
 
 
 def _format_preview(preview: RollbackPreview) -> str:
     """Format the target of a rollback, the commits that it undoes, its changes and its warnings."""
-    lines = [f"Rollback to {_describe(preview.target)}"]
+    what = f"of {preview.target.stacks[0]} to release {preview.release}:" if preview.release else "to"
+    lines = [f"Rollback {what} {_describe(preview.target)}"]
     lines += [f"     undoes {_describe(one)}" for one in preview.skipped[:_COMMITS_SHOWN]]
     if (more := len(preview.skipped) - _COMMITS_SHOWN) > 0:
         lines.append(f"     and {count(more, 'more revision')}")
@@ -223,16 +257,3 @@ def _format_preview(preview: RollbackPreview) -> str:
 
 def _describe(revision: RevisionView) -> str:
     return f"{revision.commit[:_REVISION]} ({revision.result.replace('_', ' ')}) {revision.subject}".rstrip()
-
-
-def _rollback_message(done: RollbackRevisionResponse) -> str:
-    """Return a message that names the commit that the stacks were rolled back to, and says that syncing from git stays paused
-    until there is a newer commit, if that applies.
-    """
-    to, source = done.revision.commit[:_REVISION], done.revision.source
-    if not source or done.left == done.revision.commit:
-        return f"Rolled back to {to}."
-    return (
-        f"Rolled back to {to}. Source {source} is held at that revision until it has a newer commit than "
-        f"{done.left[:_REVISION]}."
-    )

@@ -96,7 +96,7 @@ VIEWER = """
     Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
-    Control: PreviewRollback PlanSource PlanNodeLoss
+    Control: PreviewRollback PlanSource PlanNodeLoss Releases PreviewStackRollback PreviewStackDataRollback
     Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift
     Cluster: Info
 """
@@ -105,12 +105,12 @@ DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
     Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal
+    Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal RollbackStack
     Content: Send
 """
 LIMITED = """
     Control: StartRun StopRun FollowRun
-    Control: EnvironmentKeys Drift
+    Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
@@ -122,7 +122,7 @@ LIMITED = """
 """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
-    Control: AddEnvironmentKey BindKey StartDataRollback CancelDataRollback
+    Control: AddEnvironmentKey BindKey StartStackDataRollback StartDataRollback CancelDataRollback
     Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress PlanUndoDrift UndoDrift
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest

@@ -159,7 +159,7 @@ def test_canary_that_waits_for_approval_appears_in_stackd_status_stackd_why_and_
     cluster.submit(JudgeCanary(service_id=service.id, generation=1, verdict=UNJUDGED, result="4 requests"))
     why = why_view(view, service, None, cluster.now, IngressActivity().canaries)
     assert why.sentence.startswith("shop_web: canary is waiting for a decision")
-    assert why.problem.next == "run `stackd service resume shop_web` to continue, or `stackd rollback` to abort"
+    assert why.problem.next == "run `stackd service resume shop_web` to continue, or `stackd rollback shop` to abort"
     (topic,) = topics_of(view, [why.problem])
     assert (topic.is_urgent, topic.news.event, topic.news.why) == (True, "approval", "canary not judged: 4 requests")
 

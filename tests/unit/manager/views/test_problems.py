@@ -119,7 +119,9 @@ def test_paused_and_rolled_back_updates_report_their_cause(action: FailureAction
     assert found.since is not None
 
 
-@pytest.mark.parametrize(("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback`")])
+@pytest.mark.parametrize(
+    ("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback shop`")]
+)
 def test_rollback_hint_depends_on_whether_the_stack_is_managed_by_git(source: str, way_back: str) -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))

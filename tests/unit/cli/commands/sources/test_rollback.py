@@ -97,8 +97,7 @@ def test_rollback_reports_that_git_sync_is_paused_and_waits_for_convergence(stac
     done = stackd("rollback", "8c0d")
     assert done.code == 0, done.err
     assert (
-        "Rolled back to 8c0d2e1f9a7b. Source main is held at that revision until it has a newer commit than 3f2a91c0aa7b.\n"
-        in done.err
+        "Rolled back to 8c0d2e1f9a7b. Each changed stack stays there until its definition changes in source main.\n" in done.err
     )
     assert "Converged: 1 service" in done.out
     assert RollbackRevisionRequest(revision="8c0d") in stackd.control.requests
