@@ -29,6 +29,7 @@ from stackd.simulation.deployment_scenarios import DEPLOYMENT_SCENARIOS
 from stackd.simulation.fencing import STOP_GRACE_SECONDS
 from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
 from stackd.simulation.stacks import a_service, a_stack
+from stackd.simulation.update_scenarios import UPDATE_SCENARIOS
 from stackd.spec.stack import FailureAction, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
 
 Scenario = Callable[[ScenarioDriver], Awaitable[None]]
@@ -519,5 +520,6 @@ SCENARIOS: dict[str, Scenario] = {
         host_reboots_while_task_starts,
         staged_content_is_never_deployed,
         *DEPLOYMENT_SCENARIOS,
+        *UPDATE_SCENARIOS,
     )
 }

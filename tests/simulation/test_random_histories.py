@@ -29,6 +29,7 @@ UNREACHABLE = {
     "branch: lifecycle.advance_slot: not (slots.service.one_off is None or not slots.service.one_off.awaits_client)": (
         "no simulated client attaches to a one-off command"
     ),
+    "branch: rollout.describe_failure: status.state is TaskState.RUNNING": "no simulated task runs on while it is unhealthy",
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
     "filter: schedule.executor_outdated": "all simulated nodes run this release",
     "filter: schedule.outdated": "all simulated nodes run this release",

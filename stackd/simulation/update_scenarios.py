@@ -1,0 +1,73 @@
+"""Scripted scenarios in which the replicas of an update fail, or its spec changes, after it has begun (design/062)."""
+
+from __future__ import annotations
+
+from stackd.engine.admit.inputs import PauseService
+from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SYSTEM, RolloutState
+from stackd.simulation.cluster import Violation
+from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image
+from stackd.simulation.stacks import a_service
+from stackd.spec.stack import FailureAction, UpdateOrder
+
+
+async def release_crashes_after_its_monitor_period(driver: ScenarioDriver) -> None:
+    """Release a program that crashes during the update delay, and resume its update. Only one replica may be lost."""
+    await driver.deploy(first := a_service(replicas=3, delay_seconds=25.0))
+    old = driver.running
+    await driver.start_deploy(with_image(first, "img:exits-1-after-7s"))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.cluster.submit(PauseService(name="shop_web", principal=SYSTEM, resume=True))
+    await driver.until_update_is(RolloutState.PAUSED)
+    if sum(task in driver.tasks for task in old) != 2:
+        raise Violation("the update went on while its new replica was crashing")
+    await driver.deploy(first)
+
+
+async def stopped_service_starts_with_a_bad_release(driver: ScenarioDriver) -> None:
+    """Start a service that got a crashing release while it was stopped. All replicas but one return to the old version."""
+    await driver.deploy(first := a_service(replicas=3))
+    working = driver.service.spec
+    await driver.cluster.submit(SetStopped(services=("shop_web",), stopped=True, principal=SYSTEM))
+    await driver.start_deploy(with_image(first, "img:exits-1-after-1s"))
+    await driver.cluster.submit(SetStopped(services=("shop_web",), stopped=False, principal=SYSTEM))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.until(lambda: sum(one.spec == working for one in driver.tasks_in(TaskState.RUNNING)) == 2, "two replicas work")
+    await driver.deploy(first)
+
+
+async def update_is_reverted_before_its_proof(driver: ScenarioDriver) -> None:
+    """Crash a start-first task, and return to the old spec while its retry is watched. The old task never stops."""
+    first = a_service(order=UpdateOrder.START_FIRST, failure_action=FailureAction.CONTINUE)
+    await driver.deploy(first)
+    old = driver.running
+    await driver.start_deploy(with_image(first, "img:v2"))
+    await driver.until(lambda: driver.running, "the new task runs")
+    driver.crash(driver.running[0])
+    await driver.until(lambda: any(task.failures for task in driver.running), "its retry runs")
+    await driver.deploy(first)
+    if driver.running != old:
+        raise Violation("the old task was stopped for a version that wasn't proven")
+
+
+async def update_stalls_at_its_second_replica(driver: ScenarioDriver) -> None:
+    """Change an update's settings while it pulls, and then slow it down. The cause names the replica that isn't ready."""
+    await driver.deploy(a_service(replicas=2))
+    slow = a_service(image="img:pulls-in-10s:starts-in-60s", replicas=2)
+    await driver.start_deploy(slow)
+    await driver.start_deploy(with_deadline(slow, 300.0))
+    await driver.until(lambda: driver.running, "the first replica is updated")
+    await driver.start_deploy(with_deadline(slow, 20.0))
+    await driver.until_update_is(RolloutState.PAUSED)
+    if not any("shop_web.2" in one.cause for one in driver.cluster.view.rollouts.values()):
+        raise Violation("the stalled update blames the wrong replica")
+    await driver.deploy(slow)
+
+
+UPDATE_SCENARIOS = (
+    release_crashes_after_its_monitor_period,
+    stopped_service_starts_with_a_bad_release,
+    update_is_reverted_before_its_proof,
+    update_stalls_at_its_second_replica,
+)
