@@ -26,6 +26,7 @@ from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.restart_policy import restart_policy_of
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
@@ -239,6 +240,8 @@ class ForecastRun:
 
     def _scan_cost(self, service_id: ServiceId) -> int:
         service = self._store.view.services.get(service_id)
+        if service is not None and active_rollout(self._store.view, service) is not None:
+            return SCANNED_TASKS_PER_REPORT * max(1, self._store.view.ledger.running.count(service_id))  # for each replica
         return self._records[service_id] if service is not None and service.iteration else SCANNED_TASKS_PER_REPORT
 
     def _decide(self, inputs: Sequence[Input], now: Instant) -> tuple[Reply, ...]:

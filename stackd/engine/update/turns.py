@@ -43,7 +43,8 @@ class Turns:
         draft = self._draft
         outdated = [one for one in replicas if one.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
-        self._start_turns(sorted(outdated, key=lambda one: (one.fitness, not is_missing(draft, one))))
+        outdated.sort(key=lambda one: (one.fitness, one.fitness is Fitness.SERVING or not is_missing(draft, one)))
+        self._start_turns(outdated)
         waiting = [one for one in outdated if one.phase is Phase.OUTDATED]
         down = (one.new for one in replicas if one.new and one.is_switching and not one.is_up)
         if unaccepted := [task for task in down if draft.status_of(task.id).state <= TaskState.ASSIGNED]:
@@ -75,7 +76,7 @@ class Turns:
         draft, allowance = self._draft, self._allowance
         reserved = unplaceable = 0
         for one in draft.budgeted(self._service.id, outdated):
-            free = allowance.turns - reserved + (allowance.overdue if self._fails_its_check(one) else 0)
+            free = allowance.turns - reserved + (allowance.overdue if allowance.overdue and self._fails_its_check(one) else 0)
             if free <= 0 and one.fitness is not Fitness.UNPLACEABLE:
                 continue
             stops_ready = not self._starts_first(one) and any(is_ready(draft, task) for task in one.old)
