@@ -11,8 +11,6 @@ class Rollbacks(Check):
         super().__init__(run)
         self._requested = set()
         """The builds that a commit has asked for, and that the service hasn't been given since."""
-        self._started = None
-        """The build at the latest `stackd start`, which is no update and has no failure action."""
         self._undone = None
         """The build that the latest `service rollback` has left. Repeating the command returns to it."""
         self._last_working = None
@@ -37,8 +35,6 @@ class Rollbacks(Check):
             self._last_working = None
 
     def step_began(self, step):
-        if self.exempt(step.name == "start" and not self.shape.reverts, "`stackd start` is no rolling update"):
-            self._started = self.world.definitions[WEB].build
         if self.exempt(step.name == "new-leader", "repairs of manual changes"):  # by its first sync
             self._requested.add(self.run.release.build)
 
@@ -77,4 +73,4 @@ class Rollbacks(Check):
             self._last_working = build
         is_automatic = self.shape.reverts or self.shape.failure_action == "rollback"
         if is_automatic and not self.exempt(self.run.is_paused, "After `service pause`, the deployment stays `rolling`"):
-            self.require(self.seems_to_work(build) or build == self._started, "a failed release isn't rolled back", build)
+            self.require(self.seems_to_work(build), "a failed release isn't rolled back", build)
