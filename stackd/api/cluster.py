@@ -44,6 +44,8 @@ class UpdateNodeRequest(Message, frozen=True, kw_only=True):
     role: Role | None = None
     labels: dict[str, str] = msgspec.field(default_factory=dict)
     labels_removed: tuple[str, ...] = ()
+    force: bool = False
+    """Drain without waiting for running migrations."""
 
 
 class RemoveNodeRequest(Message, frozen=True, kw_only=True):

@@ -34,6 +34,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
+from stackd.engine.orchestrate.stop_order import mark_waiting_stops
 from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
@@ -105,6 +106,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
     run_stage("deadlines", partial(extend_deadlines, draft))
+    run_stage("stops", partial(mark_waiting_stops, draft, dirty))
     guard = _Guard(draft)
     services = list(dirty.services)
     for service_id in services:  # the list grows: dependents are reconciled after their dependency

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.orchestrate.stop_order import attempts_holding_drain
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -128,6 +129,8 @@ def _is_held_by_fence(view: View, status: NodeStatus, task: Task) -> bool:
 def _may_be_moved(view: View, task: Task) -> bool:
     service = view.services.get(task.service_id)
     if service is None or service.frozen or service.settings.drain_start_first:
+        return False
+    if attempts_holding_drain(view, service, task):
         return False
     attempts = (one for one in view.transitioning_tasks(service.id) if one.replaces == task.id)
     if service.settings.update.order is UpdateOrder.START_FIRST and any(

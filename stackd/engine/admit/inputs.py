@@ -511,6 +511,7 @@ class UpdateNode(Record):
     role: Role | None = None
     labels: Pairs = ()
     labels_removed: tuple[str, ...] = ()
+    forces_drain: bool = False
 
 
 class LeaveCluster(Record):

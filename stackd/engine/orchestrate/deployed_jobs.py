@@ -54,7 +54,7 @@ def is_winding_down(service: Service) -> bool:
 
 
 def wind_down(slots: SlotSet) -> None:
-    """Reconcile a job that must not start another attempt. Drains and scaling down still stop its tasks."""
+    """Reconcile a job that must not start another attempt. Forced drains and scaling down still stop its tasks."""
     draft, job = slots.draft, slots.service
     for slot in draft.budgeted(job.id, slots):
         if (stop := job.current_stop) is not None:

@@ -22,7 +22,9 @@ import msgspec
 
 from stackd.base.time import Instant, after
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at
+from stackd.engine.orchestrate.stop_order import attempts_holding_drain
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.job_attempts import next_review
 from stackd.engine.slots.readiness import is_ready, takes_over_at
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
@@ -123,6 +125,9 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
     for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
         reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
         if not reason or task not in slot.live:
+            continue
+        if attempts := attempts_holding_drain(draft, service, task):
+            draft.wake(next_review(draft, attempts), service.id)
             continue
         if not is_lost(draft, task):
             if any(is_move_replacement(other) and other.replaces == task.id for other in slot.live):

@@ -15,6 +15,7 @@ from stackd.base.ids import ServiceId
 from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
 from stackd.engine.schedule.scheduler import Guard
+from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.dirty import Dirty, Scope, slot_key
 from stackd.engine.state.draft import Draft
@@ -118,7 +119,7 @@ def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
             after = draft.outcomes.get(key)
             if after is None or (before is not None and before.state is after.state):
                 continue
-            left.update(dict.fromkeys(_dependents(draft, service)))
+            left.update(dict.fromkeys(row.id for row in reachable(service, draft.dependents_of)))
             if after.has_converged and not (before and before.has_converged):
                 reopened = _reopen_neighbours(draft, service)
                 earlier |= reopened
@@ -135,18 +136,6 @@ def _record(draft: Draft, key: ServiceId, earlier: ServiceOutcome | None, marked
         return
     draft.put(outcome)
     draft.wake(outcome.deadline.at, key)
-
-
-def _dependents(view: View, service: Service) -> list[ServiceId]:
-    """Return the services that depend on `service`, directly or not. A cycle of old and queued versions gives none, so that
-    their outcomes can't keep changing each other.
-    """
-    found, seen = [service], set[ServiceId]()
-    for one in found:  # the list grows
-        new = [row for row in view.dependents_of(one) if row.id not in seen]
-        seen.update(row.id for row in new)
-        found += new
-    return [] if service.id in seen else [row.id for row in found[1:]]
 
 
 def _reopen_neighbours(view: View, changed: Service) -> dict[ServiceId, ServiceOutcome]:

@@ -6,10 +6,10 @@ updates of its dependencies do not affect it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import assert_never
 
-from stackd.base.ids import NodeId
+from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.readiness import healthy_at
@@ -57,6 +57,18 @@ def dependencies_of(view: View, service: Service) -> Iterator[Service]:
     """Yield the existing services that the service depends on."""
     rows = (view.service_named(_full_name(service, one)) for one in service.settings.depends_on)
     return (row for row in rows if row is not None)
+
+
+def reachable(service: Service, neighbours: Callable[[Service], Iterable[Service]]) -> list[Service]:
+    """Return the services to which `neighbours` leads from `service`, directly or not. A cycle of old and queued versions
+    gives none, so that its members can't wait for each other.
+    """
+    found, seen = [service], set[ServiceId]()
+    for one in found:  # the list grows
+        new = [row for row in neighbours(one) if row.id not in seen]
+        seen.update(row.id for row in new)
+        found += new
+    return [] if service.id in seen else found[1:]
 
 
 def has_started(view: View, service: Service) -> bool:

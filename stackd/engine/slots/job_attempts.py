@@ -57,6 +57,11 @@ def is_awaited(view: View, job: Service) -> bool:
     )
 
 
+def is_migration(view: View, job: Service) -> bool:
+    """Return True for a deployed job for whose end a service or a change waits."""
+    return job.is_deployed_job and not job.is_shutting_down and (is_finishing(job) or is_awaited(view, job))
+
+
 def is_protected(view: View, service: Service) -> bool:
     """Return True for a job that deployments start, unless it is a smoke test: one that runs on each deployment, and that
     nothing awaits. A job that already holds up a change stays protected.
@@ -79,6 +84,5 @@ def migrations_using(view: View, service: Service, before_version: int) -> Itera
     later retry doesn't count, or a migration that keeps failing would block the repair of its database.
     """
     for job in view.dependents_of(service):
-        is_migration = job.is_deployed_job and not job.is_shutting_down and (is_finishing(job) or is_awaited(view, job))
-        if is_migration and any(task.version < before_version for task in running_attempts(view, job)):
+        if is_migration(view, job) and any(task.version < before_version for task in running_attempts(view, job)):
             yield job

@@ -190,6 +190,8 @@ class Node(Record, tag="node"):
     availability: Availability = Availability.ACTIVE
     labels: Pairs = ()
     leaving: bool = False
+    is_drain_forced: Annotated[bool, since(8)] = False
+    """True if its drain doesn't wait for running migrations."""
 
     @property
     def key(self) -> str:

@@ -121,6 +121,7 @@ class ClusterHandlers:
             role=request.role,
             labels=pairs(request.labels),
             labels_removed=request.labels_removed,
+            forces_drain=request.force,
         )
         await self._execute(command)
         return views.node_view(self._view, find_node(self._view, node.id), leader=self._managers.leader)

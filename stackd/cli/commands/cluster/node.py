@@ -122,6 +122,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.option(
     "--bind", default="", metavar="ENTRY", help="Bind the node to this entry of the cluster file, which sets its labels."
 )
+@click.option("--force", is_flag=True, help="Drain at once, even if that interrupts a running migration.")
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation if a drain or a change of labels stops services.")
 @wait_options
 @result_option
@@ -136,14 +137,18 @@ def update(
     labels_removed: tuple[str, ...],
     entry: str | None,
     bind: str,
+    force: bool,
     yes: bool,
     detach: bool,
     timeout: Duration,
 ) -> None:
     """Update a node and wait for the change to take effect.
 
-    With `--availability drain`, waits until no tasks run on the node. Services with volumes on the node are stopped.
+    With `--availability drain`, waits until no tasks run on the node. Services with volumes on the node are stopped. A
+    running migration, and the services that it depends on, stay until it has ended.
     """
+    if force and availability != Availability.DRAIN:
+        raise click.UsageError("--force needs --availability drain")
     if entry is not None:
         _check_entry(entry)
         labels, labels_removed = (*labels, f"{ENTRY_LABEL}={entry}"), tuple({*labels_removed} - {ENTRY_LABEL})
@@ -160,6 +165,7 @@ def update(
             role=Role(role) if role else None,
             labels=parse_key_values(labels),
             labels_removed=labels_removed,
+            force=force,
         )
         if labels or labels_removed or bind:
             change = PlanLabelsRequest(node=current.id, labels=pairs(request.labels), labels_removed=labels_removed, entry=bind)

@@ -40,7 +40,7 @@ def update_node(draft: Draft, dirty: Dirty, given: UpdateNode) -> Applied:
     node = _node(draft, given.id)
     if node.leaving:
         raise Refusal("node.leaving", f"{_name(draft, node.id)} is leaving the cluster")
-    changed = _with_labels(_with_availability(node, given.availability), given)
+    changed = _with_labels(_with_availability(node, given), given)
     if given.role is not None and given.role is not node.role:
         if given.role is Role.WORKER:
             _check_not_last(draft, node)
@@ -100,8 +100,10 @@ def _check_not_last(view: View, node: Node) -> None:
         )
 
 
-def _with_availability(node: Node, availability: Availability | None) -> Node:
-    return node if availability is None else msgspec.structs.replace(node, availability=availability)
+def _with_availability(node: Node, given: UpdateNode) -> Node:
+    availability = given.availability or node.availability
+    is_forced = availability is Availability.DRAIN and (given.forces_drain or node.is_drain_forced)
+    return msgspec.structs.replace(node, availability=availability, is_drain_forced=is_forced)
 
 
 def _with_labels(node: Node, given: UpdateNode) -> Node:

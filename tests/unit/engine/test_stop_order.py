@@ -1,0 +1,77 @@
+"""Stops and restarts follow `depends_on`, and a drain waits for a running migration (design/063)."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import UpdateNode
+from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Availability
+from stackd.spec.stack import Dependency
+from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
+
+
+def migrating():
+    """Return a cluster in which web waits for a migration on node2, which uses a database on node1."""
+    cluster, there = ToyCluster(2), on("node.hostname==host2")
+    cluster.deploy(
+        ("db", a_spec(placement=on("node.hostname==host1")), settings()),
+        ("migrate", replace(a_job_spec("1", "slow"), placement=there), replace(JOB, depends_on=(Dependency(service="db"),))),
+        ("web", a_spec(placement=there), after("migrate", COMPLETED)),
+    )
+    cluster.until(lambda: cluster.running("shop_migrate"))
+    return cluster
+
+
+def end_migration(cluster, state=TaskState.COMPLETE):
+    cluster.report(cluster.running("shop_migrate")[0], state)
+
+
+def serving():
+    cluster = migrating()
+    end_migration(cluster)
+    cluster.settle()
+    return cluster
+
+
+def force_drain(cluster, node):
+    cluster.submit(UpdateNode(id=f"node{node}", availability=Availability.DRAIN, forces_drain=True, principal=TEST_USER))
+
+
+@pytest.mark.parametrize(("node", "name"), [(1, "shop_db"), (2, "shop_migrate")])
+@pytest.mark.parametrize("end", [TaskState.COMPLETE, TaskState.FAILED, "force"])
+def test_drain_waits_for_one_attempt_of_a_migration(node, name, end):
+    cluster = migrating()
+    cluster.drain(node)
+    cluster.new_leader()
+    cluster.rounds(5)
+    assert cluster.running(name)
+    force_drain(cluster, node) if end == "force" else end_migration(cluster, end)
+    cluster.rounds(2)
+    assert not cluster.running(name)
+
+
+def test_force_lasts_for_one_drain():
+    cluster = ToyCluster()
+    force_drain(cluster, 1)
+    cluster.drain(1, Availability.ACTIVE)
+    cluster.drain(1)
+    assert not cluster.view.nodes.get("node1").is_drain_forced
+
+
+@pytest.mark.parametrize("end", [lambda cluster: cluster.alive.add("node2"), lambda cluster: cluster.crash(2)])
+def test_stop_ends_a_service_after_its_indirect_dependents(end):
+    cluster = serving()
+    cluster.alive.discard("node2")  # web takes its time to stop
+    cluster.submit(SetStopped(stacks=("shop",), stopped=True, principal=TEST_USER))
+    cluster.rounds(5)
+    assert (len(cluster.live("shop_db")), cluster.live()) == (1, [])
+    end(cluster)
+    cluster.until(lambda: cluster.health("shop_db").health == "stopped")
+
+
+def test_stop_does_not_wait_for_a_dependent_that_keeps_running():
+    cluster = serving()
+    cluster.submit(SetStopped(services=("shop_db",), stopped=True, principal=TEST_USER))
+    assert not cluster.live("shop_db")
