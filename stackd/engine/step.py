@@ -47,6 +47,7 @@ from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.readiness import schedule_stability_check
+from stackd.engine.slots.restart_order import is_restart_due, restarting_dependencies
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
@@ -213,9 +214,19 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     if _may_have_tasks(slots, dirty, present):
         had_tasks = has_started(draft, present)
         _orchestrate(slots)
-        update(slots)
+        _update_in_turn(slots, dirty)
         if not had_tasks:
             watch_first_tasks(slots)
+
+
+def _update_in_turn(slots: SlotSet, dirty: Dirty) -> None:
+    """Advance a service's rolling update, unless that is a restart which has to wait."""
+    if restarting_dependencies(slots.draft, slots.service):
+        dirty.restarting.add(slots.service.id)
+        return
+    if is_restart_due(slots.draft, slots.service):
+        slots.widen()
+    update(slots)
 
 
 def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
@@ -314,6 +325,8 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     watch_deadline(draft, service)
     reaper.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
+    if service_id in dirty.restarting and not restarting_dependencies(draft, service):
+        draft.more[service_id] = None
     if service_id in dirty.waiting and not still_waits(draft, service):
         draft.more[service_id] = None
 

@@ -16,6 +16,7 @@ from stackd.engine.slots.dependencies import desired_task_count, has_started, un
 from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.readiness import healthy_at
+from stackd.engine.slots.restart_order import restarting_dependencies
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft
@@ -56,8 +57,8 @@ def has_ordered_updates(settings: ServiceSettings) -> bool:
 
 
 def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
-    """Return the dependencies that block a service's pending update, first start or new job iteration. Empty for an unchanged
-    service.
+    """Return the dependencies that block a service's pending update, restart, first start or new job iteration. Empty for an
+    unchanged service.
     """
     if service.one_off is not None:
         return []
@@ -69,7 +70,7 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         users = migrations_using(view, service, service.next.spec_version)
         return [*_data_blockers(view, service), *_running_jobs(view, users), *_dependency_blockers(view, service)]
     if has_started(view, service):
-        return []
+        return [UpdateBlocker(one, f"waits until {one.name} has restarted") for one in restarting_dependencies(view, service)]
     is_new = service.previous is None or bool(service.iteration)
     ordered = [one for one in _dependency_blockers(view, service) if is_new or one.service.iteration]
     return [

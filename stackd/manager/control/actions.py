@@ -30,6 +30,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
 from stackd.engine.admit.run_inputs import StartRun
 from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Availability, Principal, UserRole
@@ -194,7 +195,9 @@ def _stack_commands(view: View, request: ActionRequest, principal: Principal) ->
         return [SetStopped(stacks=(stack,), principal=principal, stopped=request.action is Action.STOP)]
     if stack not in view.stacks:
         raise NotFound("stack.unknown", f'no stack named "{stack}"', hint="run `stackd stack ls` to list stacks")
-    names = sorted(row.name for row in view.services_of_stack(stack) if not (row.iteration or row.stop or row.removing))
+    rows = [row for row in view.services_of_stack(stack) if not (row.iteration or row.stop or row.removing)]
+    rows.sort(key=lambda row: (len(reachable(row, partial(dependencies_of, view))), row.name))  # dependencies first
+    names = [row.name for row in rows]
     if not names:
         raise Refused("service.stopped", f"cannot restart {stack}: it has only jobs and stopped services")
     return [ForceUpdate(name=name, principal=principal) for name in names]

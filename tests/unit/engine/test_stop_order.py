@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import UpdateNode
+from stackd.engine.admit.inputs import ForceUpdate, UpdateNode
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
@@ -75,3 +75,17 @@ def test_stop_does_not_wait_for_a_dependent_that_keeps_running():
     cluster = serving()
     cluster.submit(SetStopped(services=("shop_db",), stopped=True, principal=TEST_USER))
     assert not cluster.live("shop_db")
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_restart_waits_until_an_indirect_dependency_has_restarted(is_batch):
+    cluster = serving()
+    before, restarts = cluster.live(), [ForceUpdate(name=name, principal=TEST_USER) for name in ("shop_db", "shop_web")]
+    for batch in [reversed(restarts)] if is_batch else zip(restarts):
+        cluster.submit(*batch)
+    cluster.alive.discard("node1")  # the database takes its time
+    cluster.rounds(10)
+    assert (cluster.live(), cluster.health().message) == (before, "waits until shop_db has restarted")
+    cluster.alive.add("node1")
+    cluster.settle()
+    assert cluster.live() != before

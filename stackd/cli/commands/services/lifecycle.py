@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import click
 
@@ -47,6 +47,19 @@ def _services_of(targets: Sequence[Target]) -> list[ServiceView]:
     return list({one.name: one for target in targets for one in target.services}.values())
 
 
+def _dependencies_first(names: Sequence[str], services: Iterable[ServiceView]) -> Iterator[str]:
+    """Yield `names` and all that they depend on, each after its dependencies. A restart waits only for earlier ones."""
+    unseen = dict.fromkeys(names, ()) | {one.name: one.depends_on for one in services}
+
+    def visit(some: Sequence[str]) -> Iterator[str]:
+        for name in some:
+            if name in unseen:
+                yield from visit(unseen.pop(name))
+                yield name
+
+    return visit(names)
+
+
 def _set_stopped(daemon: Daemon, targets: Sequence[Target], *, stopped: bool) -> Sequence[ServiceView]:
     stacks, services = (
         tuple(one.name for one in targets if one.is_stack),
@@ -59,7 +72,8 @@ def _set_stopped(daemon: Daemon, targets: Sequence[Target], *, stopped: bool) ->
 def restart(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
     """Restart a stack or service with a rolling update.
 
-    Each service follows its update_config. Jobs don't run again, and stopped services stay stopped.
+    Each service follows its update_config, once the services in its depends_on have restarted. Jobs don't run again, and
+    stopped services stay stopped.
     """
     with invocation.daemon() as daemon:
         targets = _targets(daemon, names)
@@ -72,7 +86,8 @@ def restart(invocation: Invocation, names: tuple[str, ...], detach: bool, timeou
         raise Refused("run.forced", f"cannot restart {target.service_names[0]}: it is a job", hint=hint)
 
     def change(daemon: Daemon) -> list[ServiceView]:
-        return [daemon.call(UPDATE, UpdateRequest(name=name, force=True)) for name in wanted]
+        order = (name for name in _dependencies_first(wanted, Resolver(daemon).services) if name in wanted)
+        return [daemon.call(UPDATE, UpdateRequest(name=name, force=True)) for name in order]
 
     change_services(invocation, wanted, change, detach=detach, timeout=timeout)
 
@@ -81,8 +96,8 @@ def restart(invocation: Invocation, names: tuple[str, ...], detach: bool, timeou
 def stop(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
     """Stop a stack or service, and keep its data.
 
-    It stays stopped until `stackd start`. New commits are stored, but start no task and no job. The command is refused while a
-    migration runs.
+    A service stops after those that depend on it, and stays stopped until `stackd start`. New commits are stored, but start no
+    task and no job. The command is refused while a migration runs.
     """
     with invocation.daemon() as daemon:
         stopped = tuple(one.name for one in _set_stopped(daemon, _targets(daemon, names), stopped=True))
