@@ -32,7 +32,7 @@ class Corrections(Check):
         self._due = release
 
     async def settled(self):
-        if self.exempt(not self.run.placeable(self.run.release.replicas), "every replica that has a node"):
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"):
             self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
@@ -44,6 +44,9 @@ class Corrections(Check):
         run = self.run
         builds = [one.build for one in run.serving()]
         placeable = self.exempt(run.placeable(release.replicas), "every replica that has a node")
+        is_added = placeable < release.replicas > min(one.replicas for one in run.commits.values())
+        if self.exempt(self.shape.reverts and is_added, "A release that adds such a replica fails"):
+            return
         self.require(builds == [release.build] * placeable, "a good release doesn't reach every replica", *builds)
         self.require(run.running("web") == run.serving(), "a broken replica remains", *run.running("web"))
         self.require(all(one.secret == release.secret for one in run.serving()), "a replica has an old secret")

@@ -1,10 +1,11 @@
 """Guarantee 1: every deployment ends, and every output reports the same result."""
 
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
+from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
-from tests.explore.shapes import SOURCE
+from tests.explore.shapes import SOURCE, STACK
 
 EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 """The exit codes that docs/reference/commands.md promises."""
@@ -41,9 +42,16 @@ class Results(Check):
             latest = next(one for one in history if one.source == source.name)
             self.require(source.state == latest.result, "status and history disagree", source.state, latest.result)
         served = {one.build for one in self.world.processes() if one.role == "web" and one.healthy_at <= self.world.now()}
+        # The rollback of a stack leaves its source at the same commit. The stack's own history says what it has restored.
+        releases = (
+            (await self.world.call(RELEASES, ReleasesRequest(stack=STACK))).items
+            if any(one.back_from for one in history)
+            else ()
+        )
+        restored = {one.id: one for one in releases if one.restores}
         for one in history:
             if one.result == "converged" and one.source in (SOURCE, "") and not one.left:
-                release = run.release_of(one)
+                release = run.release_of(restored.get(one.id, one))
                 self.require(
                     self.seems_to_work(release) and release.build in served, "a release converged without working", release
                 )
