@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
+from unittest import mock
 
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
@@ -95,7 +96,8 @@ def replay(scenario, seed=1, trace=None, *, checks_invariants=True):
 class Search:
     """All sequences of up to `depth` operations or, with `sample`, that many random ones, which also vary the delays.
 
-    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0. `is_spread` divides the rarer pairs among the shapes.
+    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0. `is_spread` divides the rarer pairs among the shapes, and
+    omits the corrected file after pairs that leave nothing to correct.
     """
 
     operations: tuple[str, ...]
@@ -112,7 +114,11 @@ class Search:
     def walk(self, shape, report):
         """Report the result of each sequence on a shape. Call it in a process of its own."""
         gc.disable()  # the processes are short-lived, and a collection would copy every page
-        with simulation(shape, self.seed) as (run, advance):
+        # No check reads what a plan predicts for crashes and lost nodes, and that is the costliest part of an approval.
+        no_predictions = mock.patch.multiple(
+            "stackd.manager.deploy.plan", crash_outcomes=lambda *_: {}, new_loss_warnings=lambda *_: ()
+        )
+        with no_predictions, simulation(shape, self.seed) as (run, advance):
             _Walk(self, run, advance, report).start()
 
     def includes(self, shape, steps):
@@ -150,7 +156,8 @@ class _Walk:
             known = len(self._run.violations)
             try:
                 extend(argument)
-                self._advance(self._run.finish())
+                is_thorough = not self._search.is_spread or self._search.sample or len(self._steps) == 1
+                self._advance(self._run.finish(only_if_needed=not is_thorough))
             except NotApplicable:
                 if len(self._run.violations) == known:
                     return

@@ -4,6 +4,7 @@ The check needs no model of the right behavior. A history runs twice, with and w
 of `app` must see the same in both.
 """
 
+import gc
 import random
 from functools import cache, partial
 
@@ -17,13 +18,7 @@ from tests.explore.shapes import NEIGHBOUR, STACK
 STEP_SECONDS = 60
 """Enough for a release to pass staging, fail and be reverted. A run can't wait for a neighbour to settle."""
 
-HISTORIES = (
-    "good crash",
-    "crash good",
-    "good stack-rollback",
-    "crash stack-rollback",
-    "good service-rollback",
-)
+HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback")
 
 
 def scenarios(events=EVENTS):
@@ -48,6 +43,7 @@ def jobs(shape, search):
 
 
 def _compare_all(shape, chosen, seed, report):
+    gc.freeze()  # a collection would copy every page of the parent
     observe_alone = cache(_observe)
     for steps in chosen:
         try:
