@@ -575,6 +575,9 @@ class HoldView(View, frozen=True, kw_only=True):
 class WaitView(View, frozen=True, kw_only=True):
     """A stack ("" for all stacks) whose latest version in git is waiting to be deployed. `reason` is approval | window | image.
     `until` is when the deploy window opens (None if that is unknown), or when the wait for `image` ends.
+
+    With `promote: stack`, `reason` may also be promotion. `message` then explains `trial`, which is hotfix | failed |
+    incomplete | unhealthy | rolling | healthy (it passes at `until`) | linked (to a stack that waits for something else).
     """
 
     stack: str
@@ -582,6 +585,8 @@ class WaitView(View, frozen=True, kw_only=True):
     since: str | None
     until: str | None
     image: str = ""
+    trial: str = ""
+    message: str = ""
 
 
 class SkippedFileView(View, frozen=True, kw_only=True):
@@ -648,6 +653,7 @@ class SourceView(View, frozen=True, kw_only=True):
     after: str = ""
     after_seconds: float = 0.0
     promotion: PromotionView | None = None
+    promotes_stacks: bool = False
     manages_cluster: bool = False
     held_stacks: tuple[str, ...] = ()
     """The stacks that aren't deployed as the source has them, because that definition was rolled back."""

@@ -182,6 +182,7 @@ class SourceRunner:
         self._warnings: tuple[str, ...] = ()
         self._commit = ""
         self._deployed = ""
+        self._gate_state: object = None
         self._waits: tuple[Wait, ...] = ()
         self._notification_targets: NotificationSettings | None = None
         self._skipped_commits: tuple[SkippedCommit, ...] = ()
@@ -343,6 +344,9 @@ class SourceRunner:
         if not snapshot.label:
             self._waits, self._deployed = (), ""
             return SyncDecision(deploy=False)
+        if snapshot.gate_state != self._gate_state and (self._waits or snapshot.gate_state):
+            self._deployed = ""
+        self._gate_state = snapshot.gate_state
         self._notification_targets = snapshot.settings.notification_targets(snapshot.stack_files)
         owned = self._deployer.owned_stacks(self.name)
         settled = self._broken if snapshot.label == self._deployed and not force else None

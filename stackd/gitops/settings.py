@@ -90,6 +90,7 @@ class SourceSettings:
     exclude: tuple[str, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
     skips_errors: bool = False
+    promotes_stacks: bool = False
     merges_overrides: bool = False
     pull_requests: str = ""
     environments: Mapping[str, DeployRules] = field(default_factory=dict)
@@ -192,6 +193,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         exclude=tuple(configured.get("exclude", ())),
         names={posixpath.normpath(path).lstrip("/"): name for path, name in configured.get("names", {}).items()},
         skips_errors=configured.get("on_error") == "skip-stack",
+        promotes_stacks=configured.get("promote") == "stack",
         merges_overrides=configured.get("overrides") == "merge",
         environments={name: _rules(rules) for name, rules in configured.get("environments", {}).items()},
         positions={

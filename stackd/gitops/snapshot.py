@@ -7,7 +7,7 @@ By default, one error in one file makes a snapshot unusable, and nothing is depl
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Protocol
 
@@ -50,6 +50,8 @@ class SourceSnapshot:
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
+    - `only`: if set, all other stacks stay as they are. With `is_hotfix`, these pass no gate.
+    - `gate_state`: changes when stacks of the same commit may have stopped waiting.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
     - `cluster_file`: set if the source manages the cluster. With `accepts_losses`, a user has approved what it takes away.
@@ -77,6 +79,9 @@ class SourceSnapshot:
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None
     accepts_losses: bool = False
+    only: frozenset[str] | None = None
+    is_hotfix: bool = False
+    gate_state: object = None
     descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
@@ -89,8 +94,21 @@ class SourceSnapshot:
     def stack_names(self) -> Set[str]:
         return self.stack_files.keys()
 
+    def narrowed_to(self, names: Set[str]) -> SourceSnapshot:
+        """Return the part that concerns the named stacks, none of which may be skipped."""
+        return replace(
+            self,
+            only=frozenset(names),
+            stacks=tuple(one for one in self.stacks if one.spec.name in names),
+            problems=(*self.problems, *(one.problem for one in self.broken if one.name in names)),
+            broken=(),
+            settings=replace(self.settings, skips_errors=False),
+        )
+
     def kept_stacks(self, owned: Mapping[str, str]) -> frozenset[str]:
-        """Return the deployed stacks that stay as they are because they are broken. `owned` maps stack names to files."""
+        """Return the deployed stacks that stay as they are, being broken or not selected. `owned` maps stack names to files."""
+        if self.only is not None:
+            return frozenset(owned.keys() - self.only)
         if not self.broken:
             return frozenset()
         names, files = {one.name for one in self.broken}, {one.file for one in self.broken}

@@ -44,7 +44,8 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     """Request for a dry run of a deployment from the git source `source`. It plans the newest commit, or the result of merging
     `ref` into it, or the local working tree `checkout`. If `commit` is set, the request is refused unless that is the commit
     being planned. With `hide_values`, the plan has only what may be posted, whatever the caller's role. `approve_prune` and
-    `resumes` plan `stackd sync --approve-prune` and `stackd source resume`.
+    `resumes` plan `stackd sync --approve-prune` and `stackd source resume`. With `promote: stack`, `stacks` narrows the plan to
+    these and the linked ones, or to these as the ref `hotfix` has them.
     """
 
     source: str
@@ -54,6 +55,8 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     hide_values: bool = False
     approve_prune: bool = False
     resumes: bool = False
+    stacks: tuple[str, ...] = ()
+    hotfix: str = ""
 
 
 class CommandPlan(View, frozen=True, kw_only=True):

@@ -76,13 +76,27 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
     """Request to approve the deployment of a git commit, given by its full ID. `at_once` deploys it even outside deploy
     windows, and before its `after_time_ns` is over. `plan` is the digest of the dry run that the user has reviewed; if it is
-    set, the request is refused when the commit would now have a different effect.
+    set, the request is refused when the commit would now have a different effect. With `promote: stack`, `stacks` limits it.
     """
 
     name: str
     commit: str
     at_once: bool = False
     plan: str = ""
+    stacks: tuple[str, ...] = ()
+
+
+class HotfixRequest(Message, frozen=True, kw_only=True):
+    """Request to deploy `stacks` from `ref`, which must be at `commit`, and to keep them until they are approved by name.
+    `plan` is as for an approval. With `at_once`, no registry needs to have their images.
+    """
+
+    source: str
+    stacks: tuple[str, ...]
+    ref: str
+    commit: str
+    plan: str = ""
+    at_once: bool = False
 
 
 class NotificationTestRequest(Message, frozen=True, kw_only=True):
@@ -117,6 +131,7 @@ PUT_SOURCE = Unary("Control.PutSource", PutSourceRequest, SourceView)
 REMOVE_SOURCE = Unary("Control.RemoveSource", RemoveSourceRequest, Empty)
 SUSPEND_SOURCE = Unary("Control.SuspendSource", SuspendSourceRequest, SourceView, needs=UserRole.DEPLOYER)
 APPROVE_SOURCE = Unary("Control.ApproveSource", ApproveSourceRequest, SourceView, needs=UserRole.DEPLOYER)
+DEPLOY_HOTFIX = Unary("Control.DeployHotfix", HotfixRequest, Empty)
 RESUME_SOURCE = Unary("Control.ResumeSource", ResumeSourceRequest, SourceView, needs=UserRole.DEPLOYER)
 SEND_TEST_NOTIFICATION = Unary("Control.TryNews", NotificationTestRequest, NotificationTestView, needs=UserRole.DEPLOYER)
 

@@ -91,6 +91,8 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
         what, since = wait.stack or one.awaits, f" (since {ago(wait.since, now)})" if wait.since else ""
         if wait.reason == "approval":
             yield f"{what} for `stackd approve {one.name}`{since}"
+        elif wait.trial:
+            yield f"{what} for its promotion: {wait.message}{since}"
         elif wait.image:
             yield f"{what} for the image {wait.image}{since}"
         else:

@@ -96,6 +96,7 @@ class ControlFactory:
             node_idle=self.node_idle,
             stop=self.stop,
             have_contents=contents.ensure_local,
+            replicate=contents.replicate,
             accept_uploads=contents.accept_uploads,
             tags=tags,
             planner=manager.planner,

@@ -23,6 +23,7 @@ from stackd.engine.admit.commands.backups import (
 )
 from stackd.engine.admit.commands.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
+from stackd.engine.admit.commands.candidates import report_definitions, report_stack_problem
 from stackd.engine.admit.commands.certificates import put_certificates
 from stackd.engine.admit.commands.checkpoints import report_checkpoint, skip_checkpoint
 from stackd.engine.admit.commands.clock import report_clock
@@ -154,7 +155,7 @@ from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
-from stackd.engine.admit.promotion_inputs import ReportCandidate
+from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.restore_inputs import (
     CancelDataRollback,
@@ -314,6 +315,10 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return pause_service(draft, dirty, given)
         case JudgeCanary():
             return judge_canary(draft, dirty, given)
+        case ReportDefinitions():
+            return report_definitions(draft, given)
+        case ReportStackProblem():
+            return report_stack_problem(draft, given)
         case ReportCandidate():
             return report_candidate(draft, given)
         case ScheduledTime():

@@ -24,7 +24,7 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
-from stackd.engine.admit.promotion_inputs import ReportCandidate
+from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.sign_in_inputs import SignInInput
@@ -124,6 +124,11 @@ class DeployRevision(Record):
     """The digest of what the commit says, if its source needs approvals."""
     repairs: RevisionId = RevisionId("")
     """If set, only manual changes to these stacks of that revision are undone."""
+    promotes_stacks: Annotated[bool, since(8)] = False
+    promoted: tuple[str, ...] | None = None
+    """If its source takes stacks one by one, those that it takes now, without their suffix."""
+    hotfix_by: Annotated[str, since(8)] = ""
+    """For a hotfix, the user who deploys it."""
     held: Annotated[tuple[str, ...], since(8)] = ()
     is_partial: Annotated[bool, since(8)] = False
 
@@ -404,6 +409,7 @@ class ApproveSource(Record):
     commit: str
     principal: Principal
     at_once: Annotated[bool, since(4)] = False
+    stacks: Annotated[tuple[str, ...], since(8)] = ()
 
 
 class SuspendSource(Record):
@@ -758,6 +764,8 @@ Input = (
     | SetStopped
     | JudgeCanary
     | ReportCandidate
+    | ReportDefinitions
+    | ReportStackProblem
     | ScheduledTime
     | StartRun
     | StopRun
@@ -852,6 +860,8 @@ OBSERVATIONS = (
     ReportRehearsal,
     JudgeCanary,
     ReportCandidate,
+    ReportDefinitions,
+    ReportStackProblem,
 )
 """Input types that report observed state, as opposed to commands that request a change."""
 

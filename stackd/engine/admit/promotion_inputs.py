@@ -1,9 +1,9 @@
-"""The input that tells the engine about the problems of a commit that waits for its promotion."""
+"""The inputs that tell the engine about the commits and stacks that wait for their promotion."""
 
 from __future__ import annotations
 
-from stackd.base.ids import RevisionId
-from stackd.base.records import Record
+from stackd.base.ids import ManifestDigest, RevisionId
+from stackd.base.records import Pairs, Record
 
 
 class ReportCandidate(Record):
@@ -11,3 +11,23 @@ class ReportCandidate(Record):
 
     revision: RevisionId
     problem: str
+
+
+class ReportStackProblem(Record):
+    """Like ReportCandidate, for the version `manifest` of one stack. `candidate` is the key of its record."""
+
+    candidate: str
+    manifest: ManifestDigest
+    problem: str
+
+
+class ReportDefinitions(Record):
+    """Report of the digest of each stack that `source` has found in its upstream's `commit`, and of the stacks that its latest
+    `revision` doesn't run like that.
+    """
+
+    source: str
+    commit: str
+    revision: RevisionId
+    definitions: Pairs
+    pending: tuple[str, ...]

@@ -18,6 +18,7 @@ from stackd.base.ids import BlobDigest, ManifestDigest, NetworkId, NodeId, Revis
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
+from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL, Candidate
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
 from stackd.engine.state.data_operations import DataRollback, Rehearsal, StackData
 from stackd.engine.state.declaration import Declaration
@@ -508,6 +509,10 @@ class Revision(Record, tag="revision"):
     """The stacks that differ from its commit because a rollback holds. `manifests` has what they run."""
     is_partial: Annotated[bool, since(RELEASES_LEVEL)] = False
     """It rolls back or retries only the `changed` stacks. Their source stays at the commit `label`."""
+    promotes_stacks: Annotated[bool, since(STACK_PROMOTION_LEVEL)] = False
+    """Its commit has `promote: stack`."""
+    is_hotfix: Annotated[bool, since(STACK_PROMOTION_LEVEL)] = False
+    """A user has deployed the stacks that aren't `left` from a commit which the upstream hasn't tested."""
 
     @property
     def key(self) -> str:
@@ -789,6 +794,7 @@ Row = (
     | AuditQueue
     | ServiceOutcome
     | SignIn
+    | Candidate
     | Release
 )
 """Union of all stored record types."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from stackd.base.time import Instant, after
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.stack_promotion import newest_commit, stack_offer
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -43,7 +44,7 @@ class _Trial(NamedTuple):
 def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
     """Return the commit that the git source `source` may deploy at `now`: the newest one that has been healthy for long enough
     in the source that it follows, such as staging. It is never older than the source's current commit. A commit that a user
-    has chosen comes first.
+    has chosen comes first. With `promote: stack`, it is the upstream's newest commit, whose stacks pass one by one.
     """
     return _evaluate(view, source, now)[0]
 
@@ -54,6 +55,8 @@ def promotable_commits(view: View, source: Source, now: Instant) -> dict[str, Re
 
 
 def _evaluate(view: View, source: Source, now: Instant) -> tuple[Promotion, dict[str, Revision]]:
+    if (offer := stack_offer(view, source)) is not None:
+        return Promotion(offer.label, offer, None), {}
     history, own = revisions_of(view, source.after), revisions_of(view, source.name)
     order, trials = _replay(history, now)
     current = source.hold.commit if source.hold is not None else own[-1].label if own else ""
@@ -73,7 +76,10 @@ def _evaluate(view: View, source: Source, now: Instant) -> tuple[Promotion, dict
     chosen = source.approval.commit if source.approval is not None and source.approval.is_chosen else ""
     commit = chosen if chosen in promotable else max(promotable, key=order.__getitem__, default=current)
     tested = passed.get(commit) or next((row for row in reversed(history) if row.label == commit and row.manifests), None)
-    return Promotion(commit, tested, latest if latest is not None and is_newer(latest.label, commit) else None), promotable
+    pending = latest if latest is not None and is_newer(latest.label, commit) else None
+    if commit not in passed and any(row.label == commit and row.promotes_stacks for row in own):
+        return Promotion("", None, pending), promotable  # only some of its stacks had passed when the setting was turned off
+    return Promotion(commit, tested, pending), promotable
 
 
 def revisions_of(view: View, source: str) -> list[Revision]:
@@ -88,7 +94,7 @@ def revisions_in_promotion(view: View) -> set[str]:
     needed: set[str] = set()
     for source in (one for one in view.sources.values() if one.after):
         _, tested, pending = promotion_of(view, source, view.now)
-        rows = (tested, pending, *revisions_of(view, source.name)[-1:])
+        rows = (tested, pending, newest_commit(view, source.after), *revisions_of(view, source.name)[-1:])
         needed.update(row.id for row in rows if row is not None)
     return needed
 
@@ -100,7 +106,10 @@ def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list
     order: dict[str, int] = {}
     trials: dict[str, _Trial] = {}
     for row, ended_at in zip(history, _ends(history, now), strict=True):
-        if row.back_from:
+        if row.is_partial:
+            order.setdefault(row.label, 0)
+            trials = {label: one for label, one in trials.items() if _agree_on(row.changed or (), row, one.revision)}
+        elif row.back_from:
             limit = order.setdefault(row.label, 0)
             trials = {label: one for label, one in trials.items() if order[label] <= limit}
         else:
@@ -110,6 +119,11 @@ def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list
         elif row.state is RevisionState.CONVERGED:
             trials[row.label] = _Trial(row, ended_at)
     return order, list(trials.values())
+
+
+def _agree_on(stacks: tuple[str, ...], *revisions: Revision) -> bool:
+    first, second = (dict(zip(row.stacks, row.manifests, strict=False)) for row in revisions)
+    return all(first.get(name) == second.get(name) for name in stacks)
 
 
 def _ends(history: list[Revision], now: Instant) -> list[Instant]:
@@ -125,7 +139,7 @@ def _ends(history: list[Revision], now: Instant) -> list[Instant]:
 
 def _has_passed(source: Source, trial: _Trial) -> bool:
     row = trial.revision
-    is_whole = bool(row.manifests or not row.stacks) and not row.left
+    is_whole = bool(row.manifests or not row.stacks) and not (row.left or row.held)
     return is_whole and bool(row.healthy_since) and after(row.healthy_since, source.after_time_ns) <= trial.ended_at
 
 
@@ -136,4 +150,4 @@ def _is_waived(source: Source, revision: Revision) -> bool:
     approval = source.approval
     if approval is None or not approval.at_once or approval.commit != revision.label:
         return False
-    return 0 < revision.finished_at <= approval.at
+    return 0 < revision.finished_at <= approval.at and not revision.held

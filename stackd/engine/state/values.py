@@ -285,9 +285,23 @@ class WaitReason(enum.StrEnum):
     APPROVAL = "approval"
     WINDOW = "window"
     IMAGE = "image"
+    PROMOTION = "promotion"
 
 
 members_since(TAG_LOOKUPS_LEVEL, WaitReason.IMAGE)
+members_since(8, WaitReason.PROMOTION)
+
+
+class TrialState(enum.StrEnum):
+    """The reasons why a stack isn't promoted yet, worst first. With LINKED, a stack that goes with it waits at another gate."""
+
+    HOTFIX = "hotfix"
+    FAILED = "failed"
+    INCOMPLETE = "incomplete"
+    UNHEALTHY = "unhealthy"
+    ROLLING = "rolling"
+    HEALTHY = "healthy"
+    LINKED = "linked"
 
 
 _AwaitedImage = Annotated[str, since(TAG_LOOKUPS_LEVEL)]  # inside `Wait`, its field hides `since`
@@ -310,10 +324,17 @@ class Wait(Record):
     definition: Annotated[str, since(8)] = ""
     """The digest of the stack's waiting definition, or "" if the whole commit waits."""
     is_approved: Annotated[bool, since(8)] = False
+    commit: Annotated[str, since(8)] = ""
+    """The commit that brought `definition`."""
+    trial: Annotated[TrialState | None, since(8)] = None
+    why: Annotated[str, since(8)] = ""
+    """With `trial`, what keeps the stack from being promoted."""
 
     @property
     def awaited(self) -> str:
         """Return the words that complete "is waiting for"."""
+        if self.reason is WaitReason.PROMOTION:
+            return f"its promotion ({self.why})"
         return {WaitReason.APPROVAL: "approval", WaitReason.WINDOW: "its deployment window"}.get(
             self.reason, f"the image {self.image}"
         )

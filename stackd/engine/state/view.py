@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
+from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.model import (
@@ -79,6 +80,7 @@ TABLE_OF: dict[type[Row], str] = {
     ServiceOutcome: "outcomes",
     SignIn: "sign_ins",
     Release: "releases",
+    Candidate: "candidates",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -193,6 +195,7 @@ class View:
     outcomes: Rows[ServiceOutcome]
     sign_ins: Rows[SignIn]
     releases: Rows[Release]
+    candidates: Rows[Candidate]
     index: int
     version: int
     now: Instant

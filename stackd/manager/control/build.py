@@ -43,8 +43,10 @@ from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.rehearsal.handlers import RehearsalHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.deployer import Replicate, SourceDeployer
 from stackd.manager.sources.drift_handlers import DriftHandlers
 from stackd.manager.sources.handlers import SourceHandlers
+from stackd.manager.sources.hotfixes import HotfixHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.usage.monitor import UsageMonitor
@@ -74,6 +76,7 @@ class Control(DaemonHandlers):
         stop: Callable[[], Awaitable[None]],
         off_loop: OffLoop = asyncio.to_thread,
         have_contents: HaveContents = _no_contents,
+        replicate: Replicate = _no_contents,
         accept_uploads: AcceptUploads = refuse_uploads,
         tags: TagResolver | None = None,
         planner: SourcePlanner | None = None,
@@ -113,6 +116,7 @@ class Control(DaemonHandlers):
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.approve_as_planned),
+            HotfixHandlers(writer, planner, SourceDeployer(writer, sealer, replicate, tags, off_loop)),
             plans,
             ActionHandlers(writer, plans, planner, sources, revisions),
             DriftHandlers(writer, sealer, planner, off_loop),

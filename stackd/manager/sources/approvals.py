@@ -20,7 +20,7 @@ from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.manager.sources.gates import Gates
+from stackd.manager.sources.gates import Gates, Verdict
 
 
 class DeployablePart(NamedTuple):
@@ -35,33 +35,33 @@ class DeployablePart(NamedTuple):
 
 def deployable_part(
     view: Tables, whole: DeployRevision, prepared: PreparedStacks, gates: Gates
-) -> DeployablePart | tuple[Wait, ...]:
-    """Return the part of the commit `whole` that may be deployed now, or, if there is none, only the changes that wait.
+) -> tuple[DeployablePart | None, Verdict]:
+    """Return the part of the commit `whole` that may be deployed now, if any, and what the rest waits for.
     A stack waits if deploying it would change it, whether or not its file has changed.
     """
     source, label, wanted = whole.source, whole.label, DeployablePart(whole.stacks, whole.prune)
     if not gates.may_defer:
-        return wanted
+        return wanted, Verdict()
 
     def new_content() -> StageContent:
         specs = tuple(row for row in prepared.specs if row.digest not in view.specs)
         return StageContent(specs=specs, blobs=tuple(row for row in prepared.blobs if row.digest not in view.blobs))
 
     changed = changed_stacks(view, whole, new_content, gates.is_gated, Random(label))
-    waits = gates.waits(changed)
+    verdict = gates.judge(changed)
+    waits = verdict.waits
     waiting = {wait.stack for wait in waits}
     if not waits:
-        return wanted
+        return wanted, verdict
     latest, current = latest_revision(view, source), deployed_manifests(view, source)
     owned = {name for name in waiting if source_of(view, name) == source}
     is_known = owned <= current.keys()  # manifests may be missing if they did not fit an entry
-    # A commit that waits for an image is tried every few seconds, which must not touch its other stacks each time.
-    is_repeated = latest is not None and latest.label == label and not any(wait.image for wait in waits)
+    # A commit that waits for an image or a promotion is tried often, which must not touch its other stacks each time.
+    is_repeated = latest is not None and latest.label == label and not any(wait.image or wait.trial for wait in waits)
     if not is_known or (waiting == changed and not is_repeated):
-        return waits
-    return DeployablePart(
-        _merge(view, wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
-    )
+        return None, verdict
+    prune = tuple(name for name in wanted.prune if name not in waiting)
+    return DeployablePart(_merge(view, wanted.stacks, current, waiting), prune, waits), verdict
 
 
 def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:

@@ -15,7 +15,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit.commands.holds import without_hold_of
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, StageContent, Violation
+from stackd.engine.admit.inputs import DeployRevision, Rejected, Reply, ReportSource, StageContent, Violation
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.outcome.holds import is_rejected
 from stackd.engine.state.definitions import as_running
@@ -155,13 +155,19 @@ class SourceDeployer:
         if not snapshot.accepts_losses and (losses := await self.losses(drafted)):
             message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
             return DeployResult(Rejected(code="cluster.file.held", message=message, hint=hint))
-        await self._replicate(self._new_contents(drafted.prepared))
-        reply = await deploy(ConditionalWriter(self._writer, precondition), drafted.prepared, drafted.command, drafted.changed)
-        late = {one.image for one in drafted.waits if one.image}
-        await self._tags.record([one for one in drafted.prepared.lookups if one.image not in late])
+        reply = await self.submit(drafted, precondition)
+        late = any(one.image for one in drafted.waits)
         if late and isinstance(reply, Rejected) and not await self._is_refused(drafted.prepared, drafted.whole):
             reply = _waiting(WAITING)  # the rest of the commit needs a stack that waits
         return DeployResult(reply, drafted.waits)
+
+    async def submit(self, drafted: Deployment, precondition: Precondition | None) -> Reply:
+        """Store the contents of a drafted deployment, and submit its command."""
+        await self._replicate(self._new_contents(drafted.prepared))
+        reply = await deploy(ConditionalWriter(self._writer, precondition), drafted.prepared, drafted.command, drafted.changed)
+        awaited = {one.image for one in drafted.waits}
+        await self._tags.record([one for one in drafted.prepared.lookups if one.image not in awaited])
+        return reply
 
     async def repair(self, source: str, stacks: Container[str] | None = None, precondition: Precondition | None = None) -> None:
         if (command := repair_command(self._writer.view, source, stacks)) is not None:
@@ -174,13 +180,16 @@ class SourceDeployer:
         return commit_digest(snapshot, self._sealer, promoted_digests(self._writer, name, snapshot.label, keeps_own=False))
 
     def _gates(self, source: str, snapshot: SourceSnapshot, changed: PreparedStacks, now: Instant) -> Gates:
-        view, stacks = self._writer.view, {one.spec.name: one for one in snapshot.stacks}
+        view, stacks = self._writer.view, {one.spec.name: one for one in (*snapshot.stacks, *snapshot.refused)}
+        broken = {one.name for one in snapshot.broken}
 
         def digest_of(name: str) -> str:
-            return stack_digest(stacks[name], self._sealer) if name in stacks else "removed"
+            return stack_digest(stacks[name], self._sealer) if name in stacks else "broken" if name in broken else "removed"
 
         late = image_waits(view, source, changed, changed.manifests, now, by_stack=True)
-        return Gates(view, source, snapshot, now, digest_of, late if snapshot.settings.skips_errors else ())
+        return Gates(
+            view, source, snapshot, now, self._writer.deadline_time(), digest_of, late if snapshot.settings.skips_errors else ()
+        )
 
     async def losses(self, drafted: Deployment) -> list[str]:
         """Return what a commit's cluster file would take away, also from the stacks of other sources."""
@@ -219,7 +228,7 @@ class SourceDeployer:
         abandoned: Collection[str] = (),
         new_images: bool = True,
     ) -> Deployment | DeployResult:
-        """Build the command that deploys a commit, or return the reason why nothing can be deployed. Nothing is changed.
+        """Build the command that deploys a commit, or return the reason why nothing can be deployed. No stack is changed.
         Without `new_images`, only tags that are deployed already are looked up.
         """
         cluster, files = await self._draft_cluster(source, snapshot)
@@ -241,10 +250,12 @@ class SourceDeployer:
             environment=deploy_environment(view, specs, snapshot.settings.environment),
             content=self._content(source, snapshot),
         )
-        found = deployable_part(self._writer.store.view, whole, prepared, self._gates(source, snapshot, changed, now))
-        waits = found.waits if isinstance(found, DeployablePart) else found
+        found, verdict = deployable_part(self._writer.store.view, whole, prepared, self._gates(source, snapshot, changed, now))
+        waits = verdict.waits
+        if verdict.report is not None and not self._is_dry_run:
+            await self._writer.submit(verdict.report)
         part = DeployablePart(prepared.manifests, prune) if self._is_dry_run else found
-        if not isinstance(part, DeployablePart):
+        if part is None:
             return DeployResult(_waiting(WAITING), waits)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
         kept = sorted(snapshot.kept_stacks(self.owned_stacks(source)))
@@ -258,6 +269,8 @@ class SourceDeployer:
             whole,
             stacks=(*part.stacks, *(as_running(view, deployed[name]) for name in kept if name in deployed)),
             prune=part.prune,
+            promotes_stacks=snapshot.settings.promotes_stacks or snapshot.is_hotfix,
+            promoted=verdict.promoted,
             author=snapshot.author,
             subject=snapshot.subject,
             fetch_ns=snapshot.fetch_ns,

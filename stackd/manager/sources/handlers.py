@@ -133,7 +133,9 @@ class SourceHandlers:
         pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
         if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
             _check_may_choose(view, source, request.commit)
-        approval = ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
+        approval = ApproveSource(
+            name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once, stacks=request.stacks
+        )
         await (self._approve_as_planned(approval, request.plan) if request.plan else self._execute(approval))
         return self._source_view(request.name)
 

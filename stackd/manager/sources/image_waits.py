@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.base.time import Instant, after
+from stackd.engine.state.candidates import candidate_key
 from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import Source
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.view import View
@@ -41,9 +43,14 @@ def image_waits(
         known.get((stack, image)) or Wait(stack=stack, reason=WaitReason.IMAGE, until=after(now, allowed), image=image)
         for (stack, image), allowed in deadlines.items()
     )
-    waived_at = source.approval.at if source.approval is not None and source.approval.at_once else 0
-    waiting = {one.stack for one in waits if now < one.until and not 0 < one.since < waived_at}
+    waiting = {one.stack for one in waits if now < one.until and not _is_waived(view, source, one)}
     return tuple(one for one in waits if one.stack in waiting or (waiting and not by_stack))
+
+
+def _is_waived(view: View, source: Source, wait: Wait) -> bool:
+    candidate = view.candidates.get(candidate_key(source.name, wait.stack.removesuffix(source.suffix)))
+    approvals = (source.approval, candidate.approval if candidate is not None else None)
+    return any(one is not None and one.at_once and 0 < wait.since < one.at for one in approvals)
 
 
 def _deployed_images(view: View, stack: str) -> set[str]:

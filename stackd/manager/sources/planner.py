@@ -21,17 +21,22 @@ from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, Warning
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
+from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
+from stackd.engine.admit.refusal import Refusal
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.stack_promotion import candidates_of, with_linked
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.environment_claims import overlaps
+from stackd.gitops.remote import validate_ref
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
@@ -110,18 +115,11 @@ class SourcePlanner:
         self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None
     ) -> tuple[PlanView, DeployRevision | None]:
         """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed."""
-        source = self._writer.view.sources.get(request.source)
-        if source is None:
-            raise NotFound("source.not_found", f'there is no source "{request.source}"', hint="run `stackd source ls`")
+        source = self._source(request.source)
         if request.resumes:  # a hold outlasts a suspension
             source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
-        preview = preview or await self._read(source, request)
+        preview = await self.read(request, preview)
         snapshot = preview.snapshot
-        if request.commit not in ("", snapshot.label):
-            message = f"source {source.name} has moved to another commit"
-            raise Refused("source.stale", message, hint="run `stackd sync`, then review the new commit")
-        if snapshot.problems:
-            raise SpecErrors(snapshot.problems)
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
             plan, command = await self._plan(
@@ -182,21 +180,57 @@ class SourcePlanner:
 
         async def plan_again() -> Write:
             writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=approval.name)))
-            await self.check_digest(approval.name, approval.commit, digest)
+            await self.check_digest(
+                PlanSourceRequest(source=approval.name, commit=approval.commit, stacks=approval.stacks), digest
+            )
             return partial(writer.execute, approval)
 
         await write_as_planned(plan_again)
 
-    async def check_digest(self, source: str, commit: str, digest: str) -> None:
-        """Raise Refused("plan.stale") unless deploying `commit` now would make the same changes as the reviewed plan with this
+    async def check_digest(self, request: PlanSourceRequest, digest: str) -> None:
+        """Raise Refused("plan.stale") unless deploying a commit now would make the same changes as the reviewed plan with this
         `digest`.
         """
-        plan = await self.plan(PlanSourceRequest(source=source, commit=commit), values=False)
+        plan = await self.plan(request, values=False)
         if plan.digest != digest:
             message = f"deploying the commit would no longer make the changes in plan {digest}"
-            raise Refused("plan.stale", message, hint=f"run `stackd plan --source {source}` to review its effect now")
+            raise Refused("plan.stale", message, hint=f"run `stackd plan --source {request.source}` to review its effect now")
+
+    async def read(self, request: PlanSourceRequest, preview: Preview | None = None) -> Preview:
+        """Return the stacks that a request selects. Raises the errors of `plan`."""
+        preview = preview or await self._read(self._source(request.source), request)
+        if request.commit not in ("", preview.snapshot.label):
+            message = f"{request.hotfix or f'source {request.source}'} has moved to another commit"
+            raise Refused("source.stale", message, hint="run `stackd sync`, then review the new commit")
+        if preview.snapshot.problems:
+            raise SpecErrors(preview.snapshot.problems)
+        return preview
+
+    def _source(self, name: str) -> Source:
+        if (source := self._writer.view.sources.get(name)) is None:
+            raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls`")
+        return source
+
+    async def _read_stacks(self, source: Source, stacks: tuple[str, ...], hotfix: str) -> SourceSnapshot:
+        """Read `stacks` from the ref `hotfix`, or else with the linked ones from the commit that awaits promotion."""
+        view = self._writer.view
+        try:
+            offer = required_offer(view, source)
+        except Refusal as refusal:
+            raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint) from None
+        named = {name.removesuffix(source.suffix) for name in stacks}
+        selected = named if hotfix else with_linked(candidates_of(view, source.name), named)
+        whole = (await self.previews.read(source, "", validate_ref(hotfix) or offer.label)).snapshot
+        snapshot = replace_fields(whole.narrowed_to({name + source.suffix for name in selected}), is_hotfix=bool(hotfix))
+        for name in () if snapshot.problems else sorted({name + source.suffix for name in named} - snapshot.stack_names()):
+            if hotfix or source_of(view, name) != source.name:
+                message = f'{hotfix or offer.label[:12]} has no stack "{name}" for source {source.name}'
+                raise NotFound("stack.unknown", message, hint="run `stackd stack ls` to list the stacks")
+        return snapshot
 
     async def _read(self, source: Source, request: PlanSourceRequest) -> Preview:
+        if request.stacks:
+            return Preview(await self._read_stacks(source, request.stacks, request.hotfix))
         if request.checkout is not None:
             return Preview(_snapshot_of(request.checkout, NamedEnvironment(source.environment, source.suffix)))
         return await self.previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
@@ -247,7 +281,7 @@ class SourcePlanner:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
-        return replace(plan, deferred=tuple(deferred) if plan.changes else ()), drafted.command
+        return replace(plan, deferred=tuple(deferred) if plan.changes and not snapshot.is_hotfix else ()), drafted.command
 
     def _sign(self, *effect: object) -> str:
         """Return a keyed hash of the changes in a deployment plan. It is keyed because viewers can see it, and the changes may

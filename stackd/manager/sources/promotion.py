@@ -6,12 +6,16 @@ commit that is.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
+from dataclasses import replace
 from typing import Protocol
 
+from stackd.base.ids import ManifestDigest
 from stackd.base.time import SECOND, Duration
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.stack_promotion import candidates_of, obstacles, stack_offer
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
@@ -41,23 +45,23 @@ class PromotedCommits:
         self._reader = reader
         self._writer = writer
         self._interval_ns = interval_ns
-        self._provided = ""
+        self._provided: tuple[str, object] = "", None
 
     async def snapshot(self) -> SourceSnapshot:
         """Read the commit that was promoted from the upstream git source. If there is none yet, return a snapshot without a
         label, which deploys nothing. The newest commit is read for that, so that a wrong URL or environment is reported at
         once.
         """
-        self._provided = commit = self._promoted()
+        self._provided = commit, gate_state = self._promoted()
         found = await self._reader.snapshot(commit)
         return (
-            found
+            replace(found, gate_state=gate_state)
             if commit
             else SourceSnapshot("", problems=tuple(one for one in found.problems if one.code.startswith("environment.")))
         )
 
     async def changed(self) -> None:
-        """Wait until another commit is promoted, or for the poll interval, after which a failed deployment is retried."""
+        """Wait until a commit or stack is promoted, or for the poll interval, after which a failed deployment is retried."""
         for _ in range(max(1, round(self._interval_ns / SECOND / CHECK_SECONDS))):
             await asyncio.sleep(CHECK_SECONDS)
             if self._promoted() != self._provided:
@@ -66,9 +70,18 @@ class PromotedCommits:
     async def close(self) -> None:
         await self._reader.close()
 
-    def _promoted(self) -> str:
-        source = self._writer.view.sources.get(self._name)
-        return promotion_of(self._writer.view, source, self._writer.deadline_time()).commit if source is not None else ""
+    def _promoted(self) -> tuple[str, object]:
+        """Return the commit to read and, with `promote: stack`, all that decides which of its stacks may be deployed."""
+        view, now = self._writer.view, self._writer.deadline_time()
+        if (source := view.sources.get(self._name)) is None:
+            return "", None
+        if (offer := stack_offer(view, source)) is None:
+            return promotion_of(view, source, now).commit, None
+        status, rows = view.source_statuses.get(source.name), candidates_of(view, source.name)
+        waiting = {one.stack.removesuffix(source.suffix) for one in (status.waits if status else ())}
+        pending = {name: row for name, row in rows.items() if row.group or row.hotfix or name in waiting}
+        approvals = {name: row.approval for name, row in pending.items()}
+        return offer.label, (obstacles(view, source, offer, pending, now), approvals) if pending else None
 
 
 def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
@@ -95,25 +108,35 @@ def promoted_digests(writer: Writer, name: str, commit: str, *, keeps_own: bool 
     passed = promotable_commits(view, source, writer.deadline_time()).get(commit)
     ran = next((row for row in (tested, pending, passed) if row is not None and row.label == commit), None)
     own = latest_revision(view, name) if keeps_own else None
-    by_service = _digests(view, ran, upstream.suffix)
+    is_by_stack = ran is not None and ran == stack_offer(view, source)
+    manifests = [row.manifest for row in candidates_of(view, name).values()] if is_by_stack else _deployed_by(ran)
+    by_service = _digests(view, manifests, upstream.suffix)
     by_image = {image: digest for (_, _, image), digest in sorted(by_service.items()) if digest}
-    kept = _digests(view, own if own is not None and own.label == commit else None, source.suffix)
+    in_stack = {(stack, image): digest for (stack, _, image), digest in sorted(by_service.items()) if digest}
+    kept = _digests(view, _deployed_by(own) if own is not None and own.label == commit else (), source.suffix)
 
     def digest_of(stack: str, service: str, image: str) -> str:
         key = (stack.removesuffix(source.suffix), service, image)
-        return kept[key] if key in kept else by_service.get(key) or by_image.get(image, "")
+        similar = in_stack.get((key[0], image), "") if is_by_stack else by_image.get(image, "")
+        return kept[key] if key in kept else by_service.get(key) or similar
 
     return digest_of
 
 
-def _digests(view: View, revision: Revision | None, suffix: str) -> dict[tuple[str, str, str], str]:
-    """Return the image digests that a revision deployed, by stack name without `suffix`, service and image."""
+def _deployed_by(revision: Revision | None) -> list[ManifestDigest]:
+    """Return the definitions that a revision has taken from its commit."""
     if revision is None:
-        return {}
-    stacks = (row.stack for row in filter(None, map(view.manifests.get, revision.manifests)))
+        return []
+    others = {*revision.left, *revision.held}
+    return [digest for name, digest in zip(revision.stacks, revision.manifests, strict=False) if name not in others]
+
+
+def _digests(view: View, manifests: Iterable[ManifestDigest], suffix: str) -> dict[tuple[str, str, str], str]:
+    """Return the image digests in stored definitions, by stack name without `suffix`, service and image."""
+    stacks = (row.stack for row in filter(None, map(view.manifests.get, manifests)))
     return {
         (stack.name.removesuffix(suffix), service.name, row.spec.container.image): row.spec.container.digest
         for stack in stacks
         for service in stack.services
-        if stack.name not in revision.left and (row := view.specs.get(service.spec)) is not None
+        if (row := view.specs.get(service.spec)) is not None
     }

@@ -11,11 +11,13 @@ from collections.abc import Iterator
 
 from stackd.api.views import ACT, ProblemView, rfc3339
 from stackd.base.time import SECOND, Clock, Instant
-from stackd.engine.admit.promotion_inputs import ReportCandidate
+from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportStackProblem
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.model import Revision, Service, Source, Stack
 from stackd.engine.state.routes import routes_of
+from stackd.engine.state.stack_promotion import candidates_of, stack_offer, upstream_of
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.controller import Controller
@@ -32,16 +34,19 @@ MAX_BUSY_SHARE = 0.05
 
 
 class PromotionWatch:
-    """Records the first problem of each commit that waits for its promotion, and its end."""
+    """Records the first problem of each commit or stack that waits for its promotion, and its end."""
 
     def __init__(self, writer: Writer, clock: Clock) -> None:
         self._writer = writer
         self._clock = clock
-        self.controller = Controller("promotions", self.follow, (Revision, Source))
+        self.controller = Controller("promotions", self.follow, (Revision, Source, Candidate))
 
     async def follow(self) -> None:
         """Compare the candidates with the list of problems, for as long as there are any."""
-        while candidates := {one.id: one for one in _candidates(self._writer.view)}:
+        while True:
+            candidates, stacks = {one.id: one for one in _candidates(self._writer.view)}, list(_stacks(self._writer.view))
+            if not (candidates or stacks):
+                return
             show, began = ContainedViews.of(self._writer), self._clock.now()
             problems, activity = current_problems(show, show.conditions()), self._writer.ingress_activity
             failures = [one for one in problems if is_release_failure(show.view, activity, one)]
@@ -50,15 +55,26 @@ class PromotionWatch:
                 problem = next((one.what for one in failures if one.stack in revision.stacks), "")
                 if problem != revision.problem:
                     await self._writer.submit(ReportCandidate(revision=revision.id, problem=problem))
+            by_stack = {one.stack: one.what for one in reversed(failures)}
+            for name, row in stacks:
+                if (problem := by_stack.get(name, "")) != row.problem:
+                    await self._writer.submit(ReportStackProblem(candidate=row.key, manifest=row.manifest, problem=problem))
             await asyncio.sleep(max(CHECK_SECONDS, busy_seconds / MAX_BUSY_SHARE))
 
 
 def _candidates(view: View) -> Iterator[Revision]:
     """Yield the latest revision of each followed source, if it may yet be promoted."""
-    for source in (one for one in view.sources.values() if one.after):
+    for source in (one for one in view.sources.values() if one.after and stack_offer(view, one) is None):
         latest, own = latest_revision(view, source.after), latest_revision(view, source.name)
         if latest is not None and latest.state not in FAILURES and (own is None or own.label != latest.label):
             yield latest
+
+
+def _stacks(view: View) -> Iterator[tuple[str, Candidate]]:
+    """Yield the stacks that may yet be promoted by themselves, each with its name in the upstream."""
+    for source in (one for one in view.sources.values() if stack_offer(view, one) is not None):
+        suffix, rows = upstream_of(view, source).suffix, candidates_of(view, source.name).values()
+        yield from ((row.stack + suffix, row) for row in rows if row.group or row.problem)
 
 
 def is_release_failure(view: View, activity: IngressActivity, problem: ProblemView) -> bool:

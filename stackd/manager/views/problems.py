@@ -13,7 +13,7 @@ import msgspec
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ACT as ACT
 from stackd.api.views import KNOW as KNOW
-from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
+from stackd.api.views import ProblemView, SourceView, StackView, WaitView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
@@ -30,7 +30,7 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
-from stackd.engine.state.values import SYSTEM, NodeState, WaitReason
+from stackd.engine.state.values import SYSTEM, NodeState, TrialState, WaitReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     node_argument,
@@ -427,6 +427,19 @@ def _effect_of_down_node(view: View, status: NodeStatus) -> str:
     return f"{effect}; it is an entry node, so requests to its address {status.address} may fail until DNS points elsewhere"
 
 
+def _promotion_step(source: SourceView, wait: WaitView) -> str:
+    """Return what a user can do about a stack that waits for its own promotion."""
+    approve = f"stackd approve {source.name} --stack {wait.stack}"
+    match wait.trial:
+        case TrialState.HEALTHY:
+            return f"run `{approve} --now` to deploy them immediately"
+        case TrialState.HOTFIX:
+            return f"merge the hotfix; once {source.after} runs it, run `{approve}`"
+        case TrialState.LINKED:
+            return f"run `stackd source inspect {source.name}` to see all that waits"
+    return f"run `stackd history --source {source.after}` for details"
+
+
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
     """Yield the problems of a git repository or directory that the cluster deploys from, such as sync errors and commits that
     await approval. `since` is the time at which they were detected.
@@ -514,6 +527,11 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
             then = f"run `stackd approve {source.name} --now` to deploy them immediately"
             yield problem("window", KNOW, what, why, then, since=wait.since)
+        elif wait.reason == WaitReason.PROMOTION:
+            what = f"changes to {wait.stack} are waiting for their promotion to {source.name}"
+            why = f"{wait.message} until {wait.until}" if wait.until else wait.message
+            found = problem("promotion", KNOW, what, why, _promotion_step(source, wait), since=wait.since)
+            yield msgspec.structs.replace(found, stack=wait.stack)
         elif wait.reason == WaitReason.IMAGE:
             what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for the image {wait.image}"
             why = f"its registry doesn't have it yet; the wait ends at {wait.until}"

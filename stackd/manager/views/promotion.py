@@ -42,6 +42,8 @@ def _state_of(view: View, revision: Revision, left_ns: int) -> tuple[str, str]:
         return "failed", f"failed there: {revision.message}"
     if not revision.healthy_since and (cause := revision_result(view, revision, None).cause):  # in an unchanged stack
         return "failed", f"failed there: {cause.message}"
+    if revision.held:
+        return "failed", f"rolled back there: {', '.join(revision.held)}"
     if revision.left:
         return "incomplete", f"not deployed there: {', '.join(revision.left)}"
     if revision.stacks and not revision.manifests:

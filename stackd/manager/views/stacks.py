@@ -12,6 +12,7 @@ from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
+from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
@@ -143,6 +144,7 @@ def source_view(
         after=source.after,
         after_seconds=source.after_time_ns / SECOND,
         promotion=promotion,
+        promotes_stacks=stack_offer(view, source) is not None,
         untold=status.untold if status else "",
         waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
     )
@@ -161,7 +163,13 @@ def _awaits(source: Source, status: SourceStatus | None) -> str:
 
 def _wait_view(wait: Wait) -> WaitView:
     return WaitView(
-        stack=wait.stack, reason=wait.reason.value, since=rfc3339(wait.since), until=rfc3339(wait.until), image=wait.image
+        stack=wait.stack,
+        reason=wait.reason.value,
+        since=rfc3339(wait.since),
+        until=rfc3339(wait.until),
+        image=wait.image,
+        trial=wait.trial or "",
+        message=wait.why,
     )
 
 

@@ -68,10 +68,18 @@ class PlannedSource:
         return self._snapshot_of(self.branches[ref]).label
 
     async def sync(self, **options) -> None:
-        deployer = SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
+        await self.runner().sync_now(**options)
+
+    def deployer(self) -> SourceDeployer:
+        return SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
+
+    def runner(self) -> SourceRunner:
         follows = self.manager.view.sources.get(self.name).after
         provider = PromotedCommits(self.name, self, self.manager.writer, 30 * SECOND) if follows else self
-        await SourceRunner(self.name, provider, deployer, VirtualClock()).sync_now(**options)
+        return SourceRunner(self.name, provider, self.deployer(), VirtualClock())
+
+    async def close(self) -> None:
+        """Do nothing, as there is no mirror."""
 
     def images(self) -> dict[str, str]:
         """Return the image of the service `web` in each of the source's stacks."""

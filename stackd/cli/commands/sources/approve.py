@@ -8,10 +8,10 @@ import click
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
-from stackd.api.control.sources import APPROVE_SOURCE, SOURCES, ApproveSourceRequest
+from stackd.api.control.sources import APPROVE_SOURCE, DEPLOY_HOTFIX, SOURCES, ApproveSourceRequest, HotfixRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import SourceView
-from stackd.base.errors import NotFound, Refused
+from stackd.api.views import PlanView, SourceView
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import format_status
 from stackd.cli.commands.stacks.source_plan import waiting_plan
@@ -28,7 +28,12 @@ _REVISION = 12
 
 @click.command(
     epilog=example(
-        "stackd approve", "stackd approve ops 3f2a91c0", "stackd approve ops --plan 7d1c09aa42be", "stackd approve ops --now"
+        "stackd approve",
+        "stackd approve ops 3f2a91c0",
+        "stackd approve ops --plan 7d1c09aa42be",
+        "stackd approve ops --now",
+        "stackd approve production --stack shop --now",
+        "stackd approve production --stack shop --ref hotfix",
     )
 )
 @click.argument("source", default="")
@@ -37,13 +42,26 @@ _REVISION = 12
 @click.option(
     "--plan", "digest", metavar="DIGEST", help="Approve only if the commit's plan still has this digest; otherwise exit with 3."
 )
+@click.option(
+    "--stack", "stacks", multiple=True, metavar="STACK", help="Approve only this stack and those that are linked to it."
+)
+@click.option("--ref", metavar="REF", help="With --stack, deploy it from this branch, tag or commit as a hotfix.")
 @yes_option
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def approve(
-    invocation: Invocation, source: str, commit: str, now: bool, digest: str | None, yes: bool, detach: bool, timeout: Duration
+    invocation: Invocation,
+    source: str,
+    commit: str,
+    now: bool,
+    digest: str | None,
+    stacks: tuple[str, ...],
+    ref: str | None,
+    yes: bool,
+    detach: bool,
+    timeout: Duration,
 ) -> None:
     """Approve and deploy a pending commit.
 
@@ -54,15 +72,19 @@ def approve(
 
     If the source deploys after another one (--after), COMMIT may be any commit that has passed there, and --now deploys that
     source's newest commit, unless the commit has failed there.
+
+    --stack needs `promote: stack` in the settings file. A hotfix needs an admin, skips the other source and all windows, and
+    stays until you approve that stack by name.
     """
+    if ref is not None and (commit or not (ref and stacks)):
+        raise click.UsageError("--ref needs a value and --stack, and excludes COMMIT")
     with invocation.daemon() as daemon:
-        one = _find_pending_source(daemon, source, now, has_commit=bool(commit))
-        waiting = _waiting_commit(one, commit, now=now)
-        if not waiting.startswith(commit):
-            waiting = _upstream_commit(daemon, one, commit) or waiting
-        if not waiting.startswith(commit):
-            hint = f"run `stackd approve {one.name}` to approve the pending commit"
-            raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
+        one = (
+            _find_promoting_source(daemon, source)
+            if stacks
+            else _find_pending_source(daemon, source, now, has_commit=bool(commit))
+        )
+        waiting = "" if stacks else _select_commit(daemon, one, commit, now=now)
         if (
             (promotion := one.promotion) is not None
             and (promotion.commit, promotion.state) == (waiting, "rolling")
@@ -70,15 +92,43 @@ def approve(
         ):
             with contextlib.suppress(RolloutFailed, RolledBack, Superseded):  # the manager decides whether that matters
                 wait_for_sources(daemon, invocation, promotion.after, (), timeout)
-        digest = _review(daemon, invocation, one, waiting, digest, yes=yes)
+        request = PlanSourceRequest(source=one.name, commit=waiting, stacks=stacks, hotfix=ref or "")
+        plan = daemon.call(PLAN_SOURCE, request) if stacks or digest is not None else waiting_plan(daemon, one.name, waiting)
+        if stacks and plan is not None and plan.commit is not None:
+            _check_prefix(one, waiting := plan.commit.id, commit)
+        elif will_ask(invocation, yes=yes):
+            click.echo(_describe_commit(daemon, one, waiting), err=True)
+        digest = _review(invocation, plan, waiting, digest, yes=yes)
         earlier = daemon.call(SERVICES, ListRequest()).items
-        daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest))
+        if ref:
+            daemon.call(
+                DEPLOY_HOTFIX, HotfixRequest(source=one.name, stacks=stacks, ref=ref, commit=waiting, plan=digest, at_once=now)
+            )
+        else:
+            daemon.call(
+                APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
+            )
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
         daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
         if not detach:
             wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _select_commit(daemon: Daemon, source: SourceView, prefix: str, *, now: bool) -> str:
+    """Return the full ID of the commit to approve: the one that waits, or one with `prefix` that has passed upstream."""
+    waiting = _waiting_commit(source, prefix, now=now)
+    if not (waiting.startswith(prefix) or source.promotes_stacks):
+        waiting = _upstream_commit(daemon, source, prefix) or waiting
+    _check_prefix(source, waiting, prefix)
+    return waiting
+
+
+def _check_prefix(source: SourceView, waiting: str, prefix: str) -> None:
+    if not waiting.startswith(prefix):
+        hint = f"run `stackd approve {source.name}` to approve the pending commit"
+        raise Refused("source.stale", f"the pending commit of {source.name} is {waiting[:_REVISION]}, not {prefix}", hint=hint)
 
 
 def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
@@ -100,16 +150,12 @@ def _upstream_commit(daemon: Daemon, source: SourceView, prefix: str) -> str:
     return found.pop() if len(found) == 1 else ""
 
 
-def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: str, digest: str | None, *, yes: bool) -> str:
+def _review(invocation: Invocation, plan: PlanView | None, commit: str, digest: str | None, *, yes: bool) -> str:
     """Show the dry run (plan) of the commit that awaits approval, and ask for confirmation on a terminal. Return the digest of
     the plan that the user has agreed to, or "" if there is none. Raises Refused("plan.stale") if the plan's digest is not
     `digest`.
     """
     asks = will_ask(invocation, yes=yes)
-    if asks:
-        click.echo(_describe_commit(daemon, source, commit), err=True)
-    request = PlanSourceRequest(source=source.name, commit=commit)
-    plan = waiting_plan(daemon, source.name, commit) if digest is None else daemon.call(PLAN_SOURCE, request)
     if plan is not None:
         click.echo(plan_text(plan), err=True)
         if digest is not None and (not digest or digest != plan.digest):
@@ -133,6 +179,27 @@ def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
             "Stacks": ", ".join(wait.stack for wait in source.waits if wait.stack),
         }
     )
+
+
+def _find_promoting_source(daemon: Daemon, name: str) -> SourceView:
+    """Return the source that promotes single stacks, after it has read its upstream's newest commit. An older manager has none,
+    and would approve all stacks.
+    """
+    named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
+    if name and not named:
+        raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
+    found = [one for one in named if one.promotes_stacks]
+    if not found:
+        message = f"source {name} doesn't promote single stacks" if name else "no source promotes single stacks"
+        raise Refused(
+            "promotion.whole", message, hint="omit --stack, or set `promote: stack` in .stackd.yaml for a source with --after"
+        )
+    if len(found) > 1:
+        names = ", ".join(one.name for one in found)
+        raise Refused("source.several_wait", f"several sources promote stacks: {names}", hint="specify the source to approve")
+    with contextlib.suppress(StackdError):  # the plan shows the errors that concern the chosen stacks
+        daemon.call(SYNC, SyncRequest(source=found[0].name, only_news=True))
+    return found[0]
 
 
 def _find_pending_source(daemon: Daemon, name: str, now: bool, *, has_commit: bool) -> SourceView:

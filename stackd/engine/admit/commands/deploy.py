@@ -30,7 +30,7 @@ from stackd.engine.admit.commands.services import change_service, drop_service, 
 from stackd.engine.admit.commands.sources import (
     approver_of,
     check_source_may_deploy,
-    record_approved_content,
+    record_approval,
     reverts_on_failure,
 )
 from stackd.engine.admit.commands.stack_objects import StackObjects, check_externals, check_networks, with_contents
@@ -105,7 +105,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     check_environment(draft, given)
     freed = update_holds(draft, given)
     deployment = write_stacks(draft, dirty, given)
-    record_approved_content(draft, given)
+    record_approval(draft, given)
     if not deployment.touched and (present := existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
@@ -590,6 +590,8 @@ class _Deployment:
             back_from=given.back_from,
             approved_by=approver_of(self._draft, given),
             left=given.left,
+            promotes_stacks=given.promotes_stacks,
+            is_hotfix=bool(given.hotfix_by),
             held=given.held,
             is_partial=given.is_partial,
             reverts=given.reverts or reverts_on_failure(self._draft, given),

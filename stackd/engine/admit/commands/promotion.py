@@ -86,6 +86,9 @@ def check_may_skip(view: View, source: Source, pending: Revision) -> None:
     if pending.state is RevisionState.ROLLING or pending.left:
         message = f"{subject}: it has not been fully deployed on {source.after} yet"
         raise Refusal("promotion.untested", message, f"run `stackd sync {source.after} --wait`")
+    if pending.held:
+        message = f"{subject}: {pending.held[0]} was rolled back on {source.after}"
+        raise Refusal("promotion.untested", message, "push a commit that fixes or reverts that release")
     current = promotion_of(view, source, view.now).tested
     broken = [
         f"{service.name}: {health.message}"
@@ -112,6 +115,9 @@ def forget_health(draft: Draft, name: str) -> None:
     """Reset the "healthy since" time of a git source's revisions, which is outdated after a period without health tracking."""
     for row in revisions_of(draft, name):
         draft.put(replace(row, healthy_since=Instant(0)))
+    followers = {one.name for one in draft.sources.values() if one.after == name}
+    for candidate in [one for one in draft.candidates.values() if one.source in followers]:
+        draft.put(replace(candidate, healthy_since=Instant(0)))
 
 
 def report_candidate(draft: Draft, given: ReportCandidate) -> Applied:

@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
+from stackd.engine.admit.commands.candidates import forget_candidates
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.holds import resumed, without_hold_of
 from stackd.engine.admit.commands.promotion import (
@@ -18,6 +19,7 @@ from stackd.engine.admit.commands.promotion import (
     forget_health,
     is_tracked,
 )
+from stackd.engine.admit.commands.stack_promotion import approve_stacks, have_passed, record_hotfix, stack_approvers
 from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
@@ -35,6 +37,7 @@ from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
@@ -113,6 +116,8 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     for name in filter(None, (source.after, source.name if source.environment else "")):
         if not is_tracked(draft, name):
             forget_health(draft, name)
+    if before is not None and before.after != source.after:
+        forget_candidates(draft, source.name)
     draft.put(source)
     _release_entries(draft)
     if before is None:
@@ -171,6 +176,7 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
         if stack.owner.source == source.name:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
     draft.delete(Source, source.name)
+    forget_candidates(draft, source.name)
     unbind_removed(draft)
     _release_entries(draft)
     draft.delete(SourceStatus, source.name)
@@ -199,6 +205,10 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     awaits promotion from another git source.
     """
     source = _source(draft, given.name)
+    if given.stacks or stack_offer(draft, source) is not None:
+        approve_stacks(draft, source, given)
+        if given.stacks or not source.needs_approval:
+            return Applied(changed=True, version=draft.next_version)
     status = draft.source_statuses.get(given.name)
     pending = promotion_of(draft, source, draft.now).pending if source.after and given.at_once else None
     is_pending = pending is not None and pending.label == given.commit
@@ -240,10 +250,12 @@ def deferral_code(source: Source | None, commit: str, content: str = "") -> str:
     return UNAPPROVED if source.needs_approval and not (is_approved or is_known) else ""
 
 
-def record_approved_content(draft: Draft, given: DeployRevision) -> None:
-    """Remember what a source has just deployed, so that a commit which says the same needs no approval."""
+def record_approval(draft: Draft, given: DeployRevision) -> None:
+    """Remember what a source has just deployed, so that a commit which says the same needs no approval, or a hotfix stays."""
     source = draft.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
-    if source is not None:
+    if source is not None and given.hotfix_by:
+        record_hotfix(draft, source, given)
+    elif source is not None:
         content = ApprovedContent(digest=given.content, commit=given.label) if given.content else None
         draft.put(msgspec.structs.replace(source, approved_content=content))
 
@@ -260,9 +272,15 @@ def check_source_may_deploy(view: View, given: DeployRevision) -> None:
     """
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     check_not_suspended(source)
+    if given.hotfix_by:
+        return
     if code := deferral_code(source, given.label, given.content):
         raise Refusal(code, f"deployment of {given.label} is deferred")
-    if source is not None and source.after and promotion_of(view, source, view.now).commit != given.label:
+    if (
+        source is not None
+        and source.after
+        and not (promotion_of(view, source, view.now).commit == given.label and have_passed(view, source, given))
+    ):
         raise Refusal(UNPROMOTED, f"deployment of {given.label} waits for source {source.after}")
 
 
@@ -270,7 +288,8 @@ def approver_of(view: View, given: DeployRevision) -> str:
     """Return the user who approved the deployed commit, or "" if it was not approved."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     approval = source.approval if source is not None else None
-    return str(approval.principal) if approval is not None and approval.commit == given.label else ""
+    of_commit = str(approval.principal) if approval is not None and approval.commit == given.label else ""
+    return given.hotfix_by or stack_approvers(view, given) or of_commit
 
 
 def reverts_on_failure(view: View, given: DeployRevision) -> bool:
@@ -309,7 +328,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
         error_code=given.error_code,
         held_prune=given.held_prune,
         warnings=given.warnings,
-        waits=tuple(_waiting_since(wait, before, draft.now) for wait in given.waits),
+        waits=_with_origins(given, before.waits if before is not None else (), draft.now),
         outlets=given.outlets
         if given.outlets is not None
         else before.outlets
@@ -339,13 +358,16 @@ def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
     return Applied(changed=True)
 
 
-def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wait:
-    """Return the record of a deferred deployment with the time at which it first began to wait. A newer commit does not reset
-    that time.
-    """
-    earlier = before.waits if before is not None else ()
-    began = (one.since for one in earlier if (one.stack, one.reason) == (wait.stack, wait.reason))
-    return msgspec.structs.replace(wait, since=next(began, now))
+def _with_origins(given: ReportSource, earlier: tuple[Wait, ...], now: Instant) -> tuple[Wait, ...]:
+    """Return the reported waits, each with the time at which it began and the commit that brought its definition."""
+    began = {(one.stack, one.reason): one.since for one in earlier}
+    commits = {(one.stack, one.definition): one.commit for one in earlier if one.definition}
+    return tuple(
+        msgspec.structs.replace(
+            one, since=began.get((one.stack, one.reason), now), commit=commits.get((one.stack, one.definition), given.seen)
+        )
+        for one in given.waits
+    )
 
 
 def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from stackd.api.control.plans import PlanSourceRequest
 from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.render.plan import plan_text
 from stackd.engine.admit.inputs import SuspendSource
@@ -98,10 +99,10 @@ def test_plan_digest_ignores_unrelated_deployments_but_changes_with_the_planned_
         plan = await source.plan()
         assert (plan.changes, plan.deferred) == (True, ("the commit waits for an approval",))
         await manager.apply(a_stack("other", a_service(replicas=2)))
-        await source.planner.check_digest("main", plan.commit.id, plan.digest)
+        await source.planner.check_digest(PlanSourceRequest(source="main", commit=plan.commit.id), plan.digest)
         manager.registry["app:2"] = "sha256:" + "b" * 64
         with pytest.raises(Refused) as refused:
-            await source.planner.check_digest("main", plan.commit.id, plan.digest)
+            await source.planner.check_digest(PlanSourceRequest(source="main", commit=plan.commit.id), plan.digest)
         assert refused.value.code == "plan.stale"
 
     play(story)

@@ -1,0 +1,129 @@
+"""Keeps the candidates for promotion up to date with the commits and the health of their upstream (design/031).
+
+Links are recorded with `promote: commit` too, so that they are known when the setting changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from stackd.base.ids import ManifestDigest
+from stackd.base.time import Instant
+from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.promotion_inputs import ReportDefinitions, ReportStackProblem
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.slots.health import DEGRADED, FAILED, service_health
+from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL, Candidate, candidate_key
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.stack_promotion import (
+    after_reading,
+    as_changed,
+    candidates_of,
+    link,
+    newest_commit,
+    stack_offer,
+    unlink_promoted,
+    upstream_of,
+)
+
+
+def track_candidates(draft: Draft, dirty: Dirty) -> None:
+    """Record what this step has changed for the sources that follow another."""
+    followers = [one for one in draft.sources.values() if one.after] if draft.level >= STACK_PROMOTION_LEVEL else []
+    services = (draft.services.get(key) or draft.former(Service, key) for key in (dirty.services if followers else ()))
+    marked = {row.stack for row in services if row is not None}
+    for source in followers if marked or draft.changed(Revision) or draft.changed(Source) or draft.changed(Candidate) else ():
+        if (offer := newest_commit(draft, source.after)) is None:
+            continue
+        suffix, own = upstream_of(draft, source).suffix, newest_commit(draft, source.name)
+        due = {candidate_key(source.name, name.removesuffix(suffix)) for name in marked if name.endswith(suffix)}
+        if own is not None and draft.former(Revision, own.id) is None:
+            _take_promotion(draft, source, offer, own)
+        if draft.former(Revision, offer.id) is None or draft.changed(Source):
+            due |= {row.key for row in _take_offer(draft, source, offer).values()}
+        for row in filter(None, map(draft.candidates.get, sorted({*due, *draft.changed(Candidate)}))):
+            if row.source == source.name:
+                is_healthy = offer.promotes_stacks and not row.problem and _is_healthy(draft, dirty, row)
+                draft.put(replace(row, healthy_since=(row.healthy_since or draft.now) if is_healthy else Instant(0)))
+
+
+def _take_offer(draft: Draft, source: Source, offer: Revision) -> dict[str, Candidate]:
+    """Link the stacks that the upstream's newest commit has changed, and restart their clocks."""
+    suffix, rows = upstream_of(draft, source).suffix, candidates_of(draft, source.name)
+    manifests = {name.removesuffix(suffix): digest for name, digest in zip(offer.stacks, offer.manifests, strict=False)}
+    changed = set()
+    for name in (rows.keys() | manifests.keys()) - {name.removesuffix(suffix) for name in (*offer.left, *offer.held)}:
+        row, manifest = rows.get(name) or Candidate(source=source.name, stack=name), manifests.get(name, ManifestDigest(""))
+        if manifest != row.manifest:
+            rows[name] = replace(as_changed(row, offer), manifest=manifest, is_unread=True, healthy_since=Instant(0))
+            changed.add(name)
+    link(rows, changed)
+    _store(draft, rows)
+    return rows
+
+
+def _take_promotion(draft: Draft, source: Source, offer: Revision, own: Revision) -> None:
+    """End the links between the stacks that the new revision `own` has promoted."""
+    rows, tested = candidates_of(draft, source.name), (row for row in draft.revisions.values() if row.source == offer.source)
+    arrived_at = max((row.created_at for row in tested if row.label == own.label and not row.back_from), default=0)
+    newer = {name for name, row in rows.items() if row.changed_at > arrived_at}
+    unlink_promoted(rows, newer | {name.removesuffix(source.suffix) for name in own.left})
+    _store(draft, rows)
+
+
+def _is_healthy(draft: Draft, dirty: Dirty, row: Candidate) -> bool:
+    """Return True if the upstream runs a candidate. Its clock starts at convergence, and stops at any failure."""
+    if (manifest := draft.manifests.get(row.manifest)) is None:
+        return False
+    for wanted in manifest.stack.services:
+        service = draft.service_named(f"{manifest.stack.name}_{wanted.name}")
+        if service is None or service.stop is not None or not has_definition(draft, service, wanted):
+            return False
+        if not row.healthy_since and outcome_of(draft, service).state is not OutcomeState.CONVERGED:
+            return False
+        is_due = service.id in dirty.services or not row.healthy_since
+        if is_due and service_health(draft, service, dirty.services.get(service.id)).health in (DEGRADED, FAILED):
+            return False
+    return True
+
+
+def report_definitions(draft: Draft, given: ReportDefinitions) -> Applied:
+    """Record what a source has found in its upstream's commit, unless either has moved on."""
+    source = draft.sources.get(given.source)
+    if source is None or (offer := stack_offer(draft, source)) is None or offer.label != given.commit:
+        return Applied(changed=False)
+    if (latest := latest_revision(draft, source.name)) is not None and latest.id != given.revision:
+        return Applied(changed=False)
+    rows = after_reading(draft, source, offer, dict(given.definitions), set(given.pending))
+    is_changed = rows != candidates_of(draft, source.name)
+    _store(draft, rows)
+    return Applied(changed=is_changed)
+
+
+def report_stack_problem(draft: Draft, given: ReportStackProblem) -> Applied:
+    """Stop a candidate's clock, or let it start again."""
+    row = draft.candidates.get(given.candidate)
+    if row is None or row.manifest != given.manifest or row.problem == given.problem:
+        return Applied(changed=False)
+    draft.put(replace(row, problem=given.problem, healthy_since=Instant(0)))
+    return Applied(changed=True)
+
+
+def forget_candidates(draft: Draft, source: str) -> None:
+    for row in candidates_of(draft, source).values():
+        draft.delete(Candidate, row.key)
+
+
+def _store(draft: Draft, rows: Mapping[str, Candidate]) -> None:
+    for _, row in sorted(rows.items()):
+        if row.manifest or row.definition or row.group or row.hotfix:
+            draft.put(row)
+        else:
+            draft.delete(Candidate, row.key)
