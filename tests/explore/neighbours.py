@@ -1,10 +1,11 @@
 """What happens to `blog`, a second stack in the same repository and cluster. None of it may affect `app`."""
 
 import asyncio
-import json
+from contextlib import suppress
 from functools import partial
 
-from tests.explore.operations import deploy_files, operation, push
+from stackd.base.errors import StackdError
+from tests.explore.operations import accepted, deploy_files, operation, push
 from tests.explore.shapes import NEIGHBOUR, SOURCE, STAGING, Build, neighbour_files
 
 BUSY_DEPLOYMENTS = 120
@@ -39,7 +40,12 @@ async def release(run, kind):
 for _kind in ("good", "crash"):
     event(_kind)(partial(release, kind=_kind))
 event("readme", _uses_git)(partial(_commit, files={"README.md": "text"}))
-event("typo", _uses_git)(partial(_commit, files={f"{NEIGHBOUR}/stack.yaml": json.dumps({"services": {"web": {"imgae": "x"}}})}))
+
+
+@event("typo", _uses_git)
+async def commit_invalid_file(run):
+    with suppress(StackdError):  # the sync reports the stack that it has skipped
+        await _commit(run, {f"{NEIGHBOUR}/stack.yaml": "services: {site: {imgae: x}}"})
 
 
 @event("late-image", _uses_git)
@@ -50,7 +56,7 @@ async def release_without_its_image(run):
 
 @event("stop")
 async def stop_and_release(run):
-    await run.stackd("stop", NEIGHBOUR, *[f"{NEIGHBOUR}-{STAGING}"] * run.shape.has_staging)
+    await accepted(run, "stop", NEIGHBOUR, *[f"{NEIGHBOUR}-{STAGING}"] * run.shape.has_staging)
     await run.wait(3)
     await release(run, "good")
 
@@ -64,7 +70,7 @@ async def break_by_itself(run):
 async def release_and_roll_back(run):
     await release(run, "good")
     await run.wait(60)
-    await run.stackd("rollback", NEIGHBOUR, "--yes", "--detach")
+    await accepted(run, "rollback", NEIGHBOUR, "--yes", "--detach")
 
 
 @event("busy")
