@@ -1,5 +1,7 @@
 """The events that a check can observe."""
 
+from itertools import pairwise
+
 STOPPED, KILLED = 143, 137
 """The exit codes of a process that stackd has stopped, and of one that was killed or lost with its node."""
 
@@ -35,6 +37,13 @@ class Check:
 
     def awaits_data(self):
         return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
+
+    def has_never_worked(self):
+        """Return True if the first deployment on a rebuilt cluster didn't get the time to work."""
+        return self.exempt(
+            any(one.name.startswith("rebuild") and later.delay for one, later in pairwise(self.run.steps)),
+            "Some version must have worked",
+        )
 
     def seems_to_work(self, version):
         """Return True for a good build or release, and for one that crashes too late to be told from a good one."""

@@ -41,6 +41,10 @@ class Restores(Check):
         self._builds.add(number)
         if process.role == "web" and world.written != world.rows_on(process.node) == world.undone_to:
             self.require(all(one.exit_code is not None for one in self._former_clients), "a client has outlived its data")
+            if self.exempt(
+                self.run.has_done("lose-disk", "reset-disk"), "When a disk disagrees", "guides/volumes-and-backups.md"
+            ):
+                return
             self.require(world.written in (one.rows for one in world.disk(process.node).values()), "the replaced data is lost")
 
     def exited(self, process):
@@ -59,7 +63,8 @@ class Restores(Check):
             left = [name for node in NODES for name in self.world.disk(node) if not name.startswith(VOLUME)]
             left += [one for one in self.world.processes() if one.exit_code is None and one.stack != STACK]
             self.require(not left, "a rehearsal leaves something behind", *left)
-            self.require(self.run.serving() and self.run.running("client"), "the stack stays stopped")
+            is_up = self.run.serving() and self.run.running("client")
+            self.require(is_up or self.has_never_worked(), "the stack stays stopped")
             if self.exempt(self.run.has_done("release", "restore", "restore-elsewhere", "choose"), "without being told to"):
                 return
             for number in (one.build.number for one in self.run.running("client")):

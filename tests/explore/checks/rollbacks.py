@@ -47,7 +47,7 @@ class Rollbacks(Check):
     def refused(self, message):
         if self.exempt(not self.run.is_doing("rollback", "stack-rollback", "service-rollback"), "This holds for"):
             return
-        if not (self.is_stopped() or self.awaits_data()):
+        if not (self.is_stopped() or self.awaits_data() or self.has_never_worked()):
             self.require(self.seems_to_work(self.world.definitions[WEB].build), "a bad release can't be rolled back", message)
 
     def redefined(self, service, before, after):
@@ -66,7 +66,7 @@ class Rollbacks(Check):
         self._undone = before.build if is_manual else None
 
     async def settled(self):
-        if self.is_stopped() or self.awaits_data():
+        if self.is_stopped() or self.awaits_data() or self.has_never_worked():
             return
         build, latest = self.world.definitions[WEB].build, (await self.run.history())[0]
         if build.is_good and latest.result == "converged" and self.run.release_of(latest).build == build:
