@@ -7,12 +7,10 @@ stored in the cluster instead, as options of `stackd source`.
 
 from __future__ import annotations
 
-import json
 import posixpath
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from datetime import time
-from functools import cache
 from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
@@ -26,7 +24,7 @@ from stackd.spec.load_context import DOCKER_FORMAT
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems, in_file_order
-from stackd.spec.schema import schema_text
+from stackd.spec.schema_check import key_position, mismatches, node_at
 
 SETTINGS_FILE = ".stackd.yaml"
 """Name of the settings file. It is hidden, so it is never taken for a stack file."""
@@ -169,10 +167,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
             return NO_SETTINGS
         raise
     problems.raise_errors()
-    found = [
-        _problem(error, root)
-        for error in sorted(_validator().iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
-    ]
+    found = mismatches("settings", root)
     found += () if found else _unlisted_environments(root)
     found += _unknown_zones(root)
     if found:
@@ -197,7 +192,9 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         merges_overrides=configured.get("overrides") == "merge",
         environments={name: _rules(rules) for name, rules in configured.get("environments", {}).items()},
         positions={
-            f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in configured.get(kind, {})
+            f"{kind}.{name}": key_position(root, kind, name)
+            for kind in ("folders", "stacks")
+            for name in configured.get(kind, {})
         },
     )
 
@@ -261,81 +258,6 @@ def _window(configured: Mapping[str, str]) -> DeployWindow:
     return DeployWindow(parse_days(days), time.fromisoformat(start), time.fromisoformat(end), zone)
 
 
-@cache
-def _validator() -> Any:
-    from jsonschema import Draft7Validator  # imported lazily: most sources have no settings
-
-    return Draft7Validator(json.loads(schema_text("settings")))
-
-
-def _problem(error: Any, root: Node) -> Problem:
-    """Convert a JSON Schema validation error to a problem with its position in the file."""
-    path = [str(part) for part in error.absolute_path]
-    node, where = _node_at(root, error.absolute_path), ".".join(path)
-    under = f" under {where}" if where else ""
-    if "propertyNames" in error.schema_path:
-        message = f'invalid name "{error.instance}"{under}'
-        return Problem("source.settings.key", message, _key_of(node, error.instance), _schema_description(error))
-    match error.validator:
-        case "additionalProperties":
-            known = list(error.schema.get("properties", ()))
-            wrong = next(name for name in error.instance if name not in known)
-            near = nearest(str(wrong), known)
-            hint = f'did you mean "{near}"?' if near else f"valid keys: {', '.join(known)}"
-            position = _key_of(node, str(wrong))
-            return Problem("source.settings.key", f'unknown key "{wrong}"{under}', position, hint)
-        case "required":
-            missing = next(name for name in error.validator_value if name not in error.instance)
-            return Problem(
-                "source.settings.missing",
-                f'missing required key "{missing}"{under}',
-                node.position(),
-                _schema_description(error),
-            )
-        case "enum":
-            choices = ", ".join(map(str, error.validator_value))
-            return Problem(
-                "source.settings.value",
-                f"{where} must be one of {choices}, not {describe(node)}",
-                node.position(),
-                _schema_description(error),
-            )
-        case "type":
-            wanted = _KINDS.get(error.validator_value, str(error.validator_value))
-            message = f"{where or 'the file'} must be {wanted}, not {describe(node)}"
-            return Problem("source.settings.value", message, node.position(), _schema_description(error))
-        case _:
-            return Problem(
-                "source.settings.value", f"{where} cannot be {describe(node)}", node.position(), _schema_description(error)
-            )
-
-
-_KINDS = {"object": "a mapping", "array": "a list", "string": "a string", "integer": "an integer"}
-
-
-def _schema_description(error: Any) -> str | None:
-    """Return the JSON Schema `description` of the key that failed validation, to show as a hint with the error."""
-    description: str | None = error.schema.get("description")
-    return description
-
-
-def _node_at(node: Node, path: Iterable[str | int]) -> Node:
-    for part in path:
-        match node:
-            case nodes.Mapping():
-                node = node.entries[str(part)].value
-            case nodes.Sequence():
-                node = node.items[int(part)]
-    return node
-
-
-def _key_of(node: Node, *path: str) -> Position:
-    """Follow the keys in `path` from the YAML node `node`, and return the file position of the last key."""
-    *parents, key = path
-    mapping = _node_at(node, parents)
-    return mapping.entries[key].key.position() if isinstance(mapping, nodes.Mapping) else mapping.position()
-
-
 def _unknown_zones(node: Node) -> Iterator[Problem]:
     """Yield an error for each `time_zone` value under the YAML node `node` that this host does not know. The JSON Schema cannot
     check this.
@@ -363,7 +285,7 @@ def _unlisted_environments(root: Node) -> Iterator[Problem]:
                     if (near := nearest(name, listed))
                     else "add the name to the top-level `environments` list"
                 )
-                position = _node_at(root, ("stacks", stack, "only", index)).position()
+                position = node_at(root, ("stacks", stack, "only", index)).position()
                 yield Problem("environment.unknown", f'unknown environment "{name}" under stacks.{stack}.only', position, hint)
 
 

@@ -1,4 +1,4 @@
-"""The JSON schemas of the stack file and of a source's settings, for editors and as a test oracle.
+"""The JSON schemas of the stack file, a source's settings and the cluster file, for editors and `stackd validate`.
 
 The stack file loader does not use its schema: the readers in `read/` give better errors, with positions, units and suggestions.
 Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings`).
@@ -14,7 +14,9 @@ from importlib.resources import files
 
 
 def schema_text(of: str = "stack") -> str:
-    """Return a bundled JSON Schema (draft-07). `of` is "stack" for stack files, or "settings" for a GitOps repository's
-    `.stackd.yaml`.
-    """
+    """Return the JSON Schema (draft-07) called "stack", "settings" or "cluster"."""
+    if of == "cluster":
+        from stackd.spec.cluster_file.schema import cluster_schema_text  # lazy import: most commands don't need its keys
+
+        return cluster_schema_text()
     return files("stackd.spec").joinpath(f"{of}.schema.json").read_text("utf-8")

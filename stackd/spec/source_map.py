@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from stackd.base.errors import Position
-from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
+from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, SourceText
 
 _INDEX_DIGITS = 7
 
@@ -76,6 +76,10 @@ class SourceMap:
         """Return the position of the start of the first stack file, for errors about a key that is missing from all files."""
         roots = self._roots()
         return roots[0].position() if roots else None
+
+    def texts(self) -> list[SourceText]:
+        """Return the text of each file that the stack was made from, including those that it includes or extends."""
+        return list(dict.fromkeys(node.source for _, node in self._layers))
 
     def _roots(self) -> list[Node]:
         return [node for prefix, node in self._layers if not prefix]

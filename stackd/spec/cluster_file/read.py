@@ -17,10 +17,10 @@ from stackd.spec.load import parse
 from stackd.spec.problems import Problems
 from stackd.spec.value import Keys, Value
 
-_NAME = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9_.:@\[\]-]{0,252}")
+ENTRY_NAME = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9_.:@\[\]-]{0,252}")
 _DAYS = re.compile(r"([0-9]{1,5})d")
 _PORTS = re.compile(r"[0-9]{1,5}:[0-9]{1,5}")
-_NEEDS = {
+NEEDS = {
     "users": {"hosts": "stacks", "allow": "stacks", "decrypt": "stacks", "claims": "issuer"},
     "backup": {"schedule": "to"},
     "acme": {one.name: "email" for one in SETTINGS["acme"].keys} | {"dns_secret": "dns"},
@@ -89,7 +89,7 @@ def _entries(section: Value) -> list[Value]:
         return list(_fields(SETTINGS, section).values())
     found = section.entries()
     for name, value in found.items():
-        if not _NAME.fullmatch(name):
+        if not ENTRY_NAME.fullmatch(name):
             value.key_error("spec.value.form", f"invalid name under {section.path}", "use letters, digits, - _ and .")
     return list(found.values())
 
@@ -98,7 +98,7 @@ def _fields(group: Key, value: Value) -> dict[str, Value]:
     fields = value.fields(Keys(frozenset(one.name for one in group.keys)))
     given = {one.name: fields[one.name] for one in group.keys if one.name in fields}
     needed = {one.name for one in group.keys if one.required}
-    needed |= {other for name, other in _NEEDS.get(group.name, {}).items() if name in given}
+    needed |= {other for name, other in NEEDS.get(group.name, {}).items() if name in given}
     for name in sorted(needed - given.keys()) if value.is_mapping() else ():
         value.key_error("spec.value.form", f'{value.path} needs the key "{name}"')
     return given

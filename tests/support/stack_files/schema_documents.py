@@ -1,6 +1,6 @@
 """Generates test documents from the JSON schema: one for each location, whole valid documents, and corrupted ones.
 
-Only the draft-07 keywords that the stack file schema uses are supported. Any other keyword fails an assertion.
+Only the draft-07 keywords that the published schemas use are supported. Any other keyword fails an assertion.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _KNOWN = frozenset(
     {
         "type", "properties", "required", "patternProperties", "additionalProperties", "propertyNames", "items", "uniqueItems",
         "enum", "pattern", "minLength", "maxLength", "minimum", "maximum", "exclusiveMaximum", "if", "then", "description",
-        "default", "title", "definitions", "$schema", "$id",
+        "default", "title", "definitions", "$schema", "$id", "dependencies",
     }
 )  # fmt: skip
 

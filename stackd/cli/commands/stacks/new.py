@@ -9,7 +9,6 @@ import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
-from stackd.spec.cluster_file.schema import cluster_schema_text
 from stackd.spec.schema import schema_text
 from stackd.spec.shorthand import stack_name
 
@@ -88,7 +87,7 @@ def schema(of: str) -> None:
 
     The schema uses draft-07, and is meant for editors and other tools.
     """
-    click.echo(cluster_schema_text() if of == "cluster" else schema_text(of), nl=False)
+    click.echo(schema_text(of), nl=False)
 
 
 def _write(path: Path, text: str) -> None:

@@ -27,6 +27,7 @@ from stackd.spec.cron import next_times
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.report import format_problems, format_summarized, problem_record
+from stackd.spec.schema_check import editor_warnings
 
 
 @click.command(
@@ -100,17 +101,19 @@ def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
         file = read_cluster_file(DirectoryFiles(folder))
     except SpecErrors as error:
         return error.problems
-    return EmptyCluster(now).declare(file)
+    return [*EmptyCluster(now).declare(file), *editor_warnings("cluster", file.files[CLUSTER_FILE], CLUSTER_FILE)]
 
 
 def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
-    """Yield what a cluster would refuse of each stack alone. Only a git source is known to deploy them together."""
+    """Yield what a cluster or an editor would object to in each stack alone. Only a source deploys them together."""
     from stackd.manager.sources.empty_cluster import EmptyCluster
 
     cluster = EmptyCluster(now)
     for stack in stacks:
         yield from stack.unsupported_keys()
         yield from cluster.refusals([stack], environment).values()
+    for file, text in {one.file: one.text for stack in stacks for one in stack.sources.texts()}.items():
+        yield from editor_warnings("stack", text.encode(), file)
 
 
 def _environments(selection: StackSelection) -> list[str]:

@@ -72,3 +72,18 @@ def test_cluster_file_cannot_use_what_git_ignores(validate, tmp_path):
     Repository(tmp_path / "repo")
     files = {CLUSTER_FILE: "configs: {motd: {file: ./motd}}", "motd": "hello", ".gitignore": "motd"}
     assert validate(files, "--git") == [("spec.file.missing", 1)]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"a.yaml": app(more="cap_add: [CHOWN, CHOWN]"), ".stackd.yaml": "dialect: compose"},
+        {
+            "a.yaml": app(more="extends: {file: b/c.yaml, service: web}"),
+            "b/c.yaml": "services: {web: {},\n odd: {x-a: 1, b: 2}}",
+        },
+        {CLUSTER_FILE: "settings:\n  history: '7'"},
+    ],
+)
+def test_file_that_loads_gets_a_warning_where_an_editor_would_mark_it(validate, files):
+    assert (validate(files), validate({}, severity="warning")) == ([], [("spec.schema", 2)])

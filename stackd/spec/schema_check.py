@@ -1,0 +1,88 @@
+"""Checks a YAML tree against one of the published JSON schemas, and says where it differs."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from functools import cache
+from typing import Any
+
+from stackd.base.errors import Position, Problem
+from stackd.spec import nodes
+from stackd.spec.load import parse
+from stackd.spec.nodes import Node, describe, nearest, plain
+from stackd.spec.problems import Problems
+from stackd.spec.schema import schema_text
+
+_TYPES = {"object": "a mapping", "array": "a list", "integer": "an integer", "boolean": "true or false", "null": "empty"}
+
+
+def mismatches(schema: str, root: Node) -> list[Problem]:
+    """Check a file against the schema called `schema`. The codes are those of settings, where a mismatch is an error."""
+    errors = sorted(_validator(schema).iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
+    return [_mismatch(_cause(error), root) for error in errors]
+
+
+def editor_warnings(schema: str, text: bytes, file: str) -> Iterator[Problem]:
+    """Yield a warning for each place that an editor would mark in a file that loads. Like the editor, expand no variables."""
+    for one in mismatches(schema, parse(text, file, Problems())):
+        message = f"stackd accepts this, but editors that use its schema don't: {one.message}"
+        yield Problem("spec.schema", message, one.position, one.hint, severity="warning")
+
+
+@cache
+def _validator(schema: str) -> Any:
+    from jsonschema import Draft7Validator  # imported lazily: most sources have no settings
+
+    return Draft7Validator(json.loads(schema_text(schema)))
+
+
+def _cause(error: Any) -> Any:
+    """Follow an error of `anyOf` into the alternative that has the value's type."""
+    fitting = [one for one in error.context if one.path or one.validator != "type"]
+    return _cause(max(fitting, key=lambda one: len(one.path))) if fitting else error
+
+
+def _mismatch(error: Any, root: Node) -> Problem:
+    node, where = node_at(root, error.absolute_path), ".".join(map(str, error.absolute_path))
+    under, hint = f" under {where}" if where else "", error.schema.get("description")
+    if "propertyNames" in error.absolute_schema_path:
+        return Problem("source.settings.key", f'invalid name "{error.instance}"{under}', key_position(node, error.instance), hint)
+    match error.validator:
+        case "additionalProperties":
+            known, patterns = list(error.schema.get("properties", ())), error.schema.get("patternProperties", ())
+            unknown = (name for name in error.instance if name not in known)
+            wrong = next(name for name in unknown if not any(re.search(one, name) for one in patterns))
+            hint = f'did you mean "{near}"?' if (near := nearest(wrong, known)) else f"valid keys: {', '.join(known)}"
+            return Problem("source.settings.key", f'unknown key "{wrong}"{under}', key_position(node, wrong), hint)
+        case "required":
+            missing = next(name for name in error.validator_value if name not in error.instance)
+            return Problem("source.settings.missing", f'missing required key "{missing}"{under}', node.position(), hint)
+        case "enum":
+            rule = f"must be one of {', '.join(map(str, error.validator_value))}, not {describe(node)}"
+        case "type":
+            types = [error.validator_value] if isinstance(error.validator_value, str) else error.validator_value
+            rule = f"must be {' or '.join(_TYPES.get(one, f'a {one}') for one in types)}, not {describe(node)}"
+        case "uniqueItems":
+            rule = "has the same item twice"
+        case _:
+            rule = f"cannot be {describe(node)}"
+    return Problem("source.settings.value", f"{where or 'the file'} {rule}", node.position(), hint)
+
+
+def node_at(node: Node, path: Iterable[str | int]) -> Node:
+    for part in path:
+        match node:
+            case nodes.Mapping():
+                node = node.entries[str(part)].value
+            case nodes.Sequence():
+                node = node.items[int(part)]
+    return node
+
+
+def key_position(node: Node, *path: str) -> Position:
+    """Follow the keys in `path` from the YAML node `node`, and return the file position of the last key."""
+    *parents, key = path
+    mapping = node_at(node, parents)
+    return mapping.entries[key].key.position() if isinstance(mapping, nodes.Mapping) else mapping.position()
