@@ -29,6 +29,9 @@ _IGNORED_VARIABLES = {
 _DATABASE = re.compile(r"(?:.*/)?(?:postgres|postgis|mysql|mariadb|mongo|couchdb|influxdb|cassandra|neo4j)(?:[:@][^/]*)?")
 """Matches the images that are known to keep their data in a `VOLUME`. Only a node can tell that of other images."""
 
+_OF_THE_HOST = re.compile(r".*\.sock|/(?:dev|proc|sys)(?:/.*)?|/etc/(?:localtime|timezone)")
+"""Matches the paths that nobody expects Compose to create."""
+
 
 def with_dialect(spec: StackSpec, document: StackDocument, around: LoadContext, problems: PathProblems) -> StackSpec:
     """Return the stack with Compose's life cycle, if its settings choose or imply that. `document` is as it was written."""
@@ -110,7 +113,7 @@ def _swarm_rules(document: StackDocument, around: LoadContext) -> Iterator[tuple
     for one in services:
         if one.healthcheck is not None and not one.healthcheck.disable:
             yield f"{one.path}.healthcheck", "an unhealthy task is killed, and nothing reaches it before it is healthy"
-        for mount in one.volumes:
+        for mount in (mount for mount in one.volumes if not _OF_THE_HOST.fullmatch(mount.value.source)):
             if mount.value.type == MountType.BIND and isinstance(mount.node, Scalar) and not mount.value.read_only:
                 yield mount.path, "a missing folder is not created"
         if chooses_restarts and not (one.restart or one.deploy.restart_policy):

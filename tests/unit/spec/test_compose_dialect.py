@@ -125,7 +125,8 @@ def test_built_image_has_the_name_that_compose_gives_it_and_is_never_pulled():
     [
         ("compose", "app: {image: app, restart: always}", "", None),
         ("", "app: {image: app, restart: always}", "", None),
-        ("", "app: {image: app}", "", None),
+        ("", "app: {image: app, volumes: ['/etc/localtime:/etc/localtime']}", "", None),
+        ("", "app: {image: app, volumes: ['/srv/app:/data']}", "", "a missing folder is not created"),
         ("", "app: {image: app, restart: always}, setup: {image: app}", "", "services.setup: unlike under Compose"),
         ("", "db: {image: 'postgres:16'}", "", "empty after each restart"),
         ("compose", "app: {image: app}", "./compose.yaml:prod.yaml", None),
