@@ -57,8 +57,9 @@ def _shown_by_files(path: str, roots: Sequence[nodes.Node]) -> DialectChoice | N
         return DialectChoice(SWARM_DIALECT, f"the file is named {name}")
     if key := _first(roots, *_REFUSED_BY_SWARM):
         return DialectChoice(COMPOSE_DIALECT, f"Swarm refuses {key}")
-    services, restarted = ({key for root in roots for key in _keys(root, one)} for one in ("services.*", "services.*.restart"))
-    if restarted and len(restarted) == len(services):
+    if built := _services_with(roots, ".build") - _services_with(roots, ".image"):
+        return DialectChoice(COMPOSE_DIALECT, f"Swarm can't build the image of {min(built)}")
+    if (restarted := _services_with(roots, ".restart")) and restarted == _services_with(roots, ""):
         return DialectChoice(COMPOSE_DIALECT, "every service has `restart`, which Swarm ignores")
     return None
 
@@ -78,6 +79,10 @@ def _guess(path: str, roots: Sequence[nodes.Node], present: set[str]) -> Dialect
     else:
         dialect, reason = SWARM_DIALECT, "Compose would not restart its services"
     return DialectChoice(dialect, reason, is_guess=True)
+
+
+def _services_with(roots: Sequence[nodes.Node], key: str) -> set[str]:
+    return {path.removesuffix(key) for root in roots for path in _keys(root, f"services.*{key}")}
 
 
 def _first(roots: Sequence[nodes.Node], *patterns: str) -> str:

@@ -164,6 +164,7 @@ PLACED = stack("deploy: {placement: {constraints: [node.role == manager]}}")
     ("files", "dialects"),
     [
         ({"a/stack.yml": STACK}, ["swarm"]),
+        ({"a.yml": PLACED, "b.yml": "services: {app: {build: .}}"}, ["swarm", "compose"]),
         ({"a/docker-compose.yml": STACK}, ["swarm"]),
         ({"a/compose.yaml": STACK}, ["compose"]),
         ({"a/compose.yaml": stack("deploy: {replicas: 2}")}, ["swarm"]),

@@ -80,7 +80,7 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
     skipped = {path: without_exclude.skipped.get(path, reason) for path, reason in found.skipped.items()}  # the real reasons
     skipped |= {path: why for path, why in doubtful.items() if path in skipped}
-    steps = list(_steps(folder, stacks))
+    steps = list(_steps(folder, stacks)) if stacks else []
     if invocation.as_json:
         report = {
             "settings": proposal,
