@@ -18,7 +18,7 @@ from stackd.gitops.discovery import (
     filter_load_problems,
     is_override,
 )
-from stackd.gitops.load_options import override_texts, with_source_rules
+from stackd.gitops.load_options import override_texts, read_hint, with_source_rules
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
 from stackd.gitops.snapshot import Packer
 from stackd.spec.load import LoadedStack, load_stack
@@ -101,7 +101,7 @@ def load_candidate(
     except SpecErrors as error:
         return None, _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:
-        hint = error.hint
+        hint = read_hint(candidate.in_source, error)
         if error.code == "spec.file.missing" and not candidate.in_source.is_declared:
             hint = "-f paths are relative to the current directory"
         return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)

@@ -9,6 +9,7 @@ import posixpath
 from collections.abc import Callable
 from dataclasses import replace
 
+from stackd.base.errors import StackdError
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.environments import exclusion_reason
 from stackd.gitops.not_stacks import declared_name
@@ -33,6 +34,13 @@ def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str |
     name = (loaded_name or "").removesuffix(settings.environment.suffix)
     name = name or ("" if file.is_renamed else declared_name(text)) or file.name
     return name + settings.environment.suffix, exclusion_reason(settings, name)
+
+
+def read_hint(file: StackFile, error: StackdError) -> str | None:
+    """Return the hint for an error in reading a stack file, or a file that is merged into it."""
+    if file.is_declared and error.code == "spec.file.missing":
+        return f"correct stacks.{file.name}.files in {SETTINGS_FILE}; the paths there start at that file's directory"
+    return error.hint
 
 
 def override_texts(file: StackFile, read: Callable[[str], bytes], folder: str | None = None) -> tuple[FileText, ...]:

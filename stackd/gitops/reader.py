@@ -22,7 +22,7 @@ from stackd.gitops.discovery import (
 )
 from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout import Candidates, find_candidates
-from stackd.gitops.load_options import excluded_stack, override_texts, with_source_rules
+from stackd.gitops.load_options import excluded_stack, override_texts, read_hint, with_source_rules
 from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
@@ -196,7 +196,7 @@ class StackReader:
             problems = tuple(map(Mask.of_variables(environment.used.items()).problem, problems))
             return _Parsed(file, None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         except StackdError as exc:
-            problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
+            problem = Problem(exc.code, exc.message, exc.position or Position(file.path), read_hint(file, exc))
             problem = Mask.of_variables(environment.used.items()).problem(problem)
             return _Parsed(file, None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         # `stackd validate` shows the other warnings

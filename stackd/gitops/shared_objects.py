@@ -78,7 +78,7 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
 
 
 def undefined_externals(stacks: Sequence[StackSpec]) -> list[External]:
-    """Return the external networks, configs and secrets that somebody has to create, because none of `stacks` defines them."""
+    """Return the external networks, configs and secrets that the user has to create, because none of `stacks` defines them."""
     known = {one for stack in stacks for one in _objects(stack)} | {(ExternalKind.NETWORK, one) for one in PREDEFINED_NETWORKS}
     needed = {(one.kind, one.name) for stack in stacks for one in stack.externals}
     return [External(kind=kind, name=name) for kind, name in sorted(needed - known)]

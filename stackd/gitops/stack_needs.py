@@ -12,7 +12,7 @@ from ipaddress import ip_address, ip_network
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
 from stackd.gitops.discovery import StackFile
-from stackd.gitops.load_options import override_texts, with_source_rules
+from stackd.gitops.load_options import override_texts, read_hint, with_source_rules
 from stackd.gitops.settings import SourceSettings
 from stackd.gitops.shared_objects import conflicts_between, share_networks, undefined_externals
 from stackd.gitops.snapshot import SourceTree, TreeFiles
@@ -157,7 +157,7 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         own = (
             error.problems
             if isinstance(error, SpecErrors)
-            else (Problem(error.code, error.message, Position(file.path), error.hint),)
+            else (Problem(error.code, error.message, Position(file.path), read_hint(file, error)),)
         )
         return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), file.paths, errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec

@@ -48,7 +48,9 @@ def _mismatch(error: Any, root: Node) -> Problem:
     node, where = node_at(root, error.absolute_path), ".".join(map(str, error.absolute_path))
     under, hint = f" under {where}" if where else "", error.schema.get("description")
     if "propertyNames" in error.absolute_schema_path:
-        return Problem("source.settings.key", f'invalid name "{error.instance}"{under}', key_position(node, error.instance), hint)
+        return Problem(
+            "source.settings.key", f'invalid name "{error.instance}"{under}', key_position(node, error.instance), hint
+        )
     match error.validator:
         case "additionalProperties":
             known, patterns = list(error.schema.get("properties", ())), error.schema.get("patternProperties", ())

@@ -95,3 +95,9 @@ def test_files_that_the_command_line_merges_are_taken_as_given(stackd):
 def test_invalid_list_is_an_error_and_not_a_reason_to_deploy_the_base_alone(checkout, files):
     write(checkout, {".stackd.yaml": f"stacks: {{shop: {{files: {files}}}}}"})
     assert {one.position.file for one in check_stacks(StackSelection(("base",)), {}).errors} == {".stackd.yaml"}
+
+
+def test_missing_file_points_to_its_list(stackd, checkout):
+    write(checkout, changes := {".stackd.yaml": SETTINGS.replace("trial.yml", "gone.yml")})
+    assert "stacks.trial.files" in read(changes).broken[0].problem.hint
+    assert "stacks.trial.files" in stackd("validate", "-f", ".").out
