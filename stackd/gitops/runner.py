@@ -158,8 +158,8 @@ async def select_stacks(
         snapshot = without_stacks(snapshot, refused, owned)
         decision = replace(decision, deploy=bool(snapshot.stacks or decision.prune))
     if snapshot.cluster_file is not None:
-        return replace(decision, deploy=True), replace(snapshot, accepts_losses=approve_prune)
-    return decision, snapshot
+        decision = replace(decision, deploy=True)
+    return decision, replace(snapshot, accepts_losses=True) if approve_prune else snapshot
 
 
 class SourceRunner:

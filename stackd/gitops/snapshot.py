@@ -54,7 +54,8 @@ class SourceSnapshot:
     - `gate_state`: changes when stacks of the same commit may have stopped waiting.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
-    - `cluster_file`: set if the source manages the cluster. With `accepts_losses`, a user has approved what it takes away.
+    - `cluster_file`: set if the source manages the cluster.
+    - `accepts_losses`: a user has approved what the cluster file or a constraint takes away.
     - `fetch_ns`: the time that fetching and reading the commit took.
     - `stacks_of`: reads a commit for other environments.
     - `names_at`: returns the names of the stacks that a commit has for another directory and environment. Blocks.

@@ -46,6 +46,7 @@ from stackd.manager.sources.cluster_file.losses import commit_losses
 from stackd.manager.sources.content_digests import commit_digest, stack_digest
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.gates import Gates
+from stackd.manager.sources.global_losses import global_losses
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.moves import moved_stacks
 from stackd.manager.sources.promotion import promoted_digests
@@ -154,7 +155,8 @@ class SourceDeployer:
             return DeployResult(_waiting(WAITING), (*awaited, *drafted.waits))
         if not snapshot.accepts_losses and (losses := await self.losses(drafted)):
             message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
-            return DeployResult(Rejected(code="cluster.file.held", message=message, hint=hint))
+            code = "cluster.file.held" if drafted.cluster and drafted.cluster.entries else "source.placement.held"
+            return DeployResult(Rejected(code=code, message=message, hint=hint))
         reply = await self.submit(drafted, precondition)
         late = any(one.image for one in drafted.waits)
         if late and isinstance(reply, Rejected) and not await self._is_refused(drafted.prepared, drafted.whole):
@@ -192,12 +194,14 @@ class SourceDeployer:
         )
 
     async def losses(self, drafted: Deployment) -> list[str]:
-        """Return what a commit's cluster file would take away, also from the stacks of other sources."""
+        """Return what a commit's constraints and cluster file would take away, also from the stacks of other sources."""
+        view = self._writer.view if drafted.cluster is None else drafted.cluster.after.view
+        stopped = list(global_losses(view, drafted.changed, drafted.prepared.specs))
         if drafted.cluster is None or not drafted.cluster.entries:
-            return []
+            return stopped
         command, stage = drafted.command, StageContent(specs=drafted.prepared.specs, blobs=drafted.prepared.blobs)
         copy = approved_copy(self._writer.store, command.source, command.label)
-        return list(await self._off_loop(commit_losses, copy, (stage, command), drafted.cluster.entries))
+        return stopped + list(await self._off_loop(commit_losses, copy, (stage, command), drafted.cluster.entries))
 
     async def _draft_cluster(self, name: str, snapshot: SourceSnapshot) -> tuple[ClusterDraft | None, SopsDecryptor]:
         """Return the effect of a commit's cluster file, if any, and a decryptor that has the keys which it brings."""

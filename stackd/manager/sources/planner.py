@@ -270,10 +270,10 @@ class SourcePlanner:
             )
         finally:
             abandoned.set()
-        if drafted.cluster is not None and not plan.refused:
+        if not plan.refused:
             hint = f"the commit is held back until `stackd sync {source.name} --approve-prune`"
             losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
-            warnings = (*losses, *drafted.cluster.warnings, *plan.warnings)
+            warnings = (*losses, *(drafted.cluster.warnings if drafted.cluster else ()), *plan.warnings)
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         deferred = list(_deferrals(source, snapshot.label, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
