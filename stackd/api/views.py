@@ -319,6 +319,8 @@ class NodeView(View, frozen=True, kw_only=True):
     unhealthy: bool = False
     warnings: tuple[str, ...] = ()
     probed: tuple[str, ...] = ()
+    drain_waits_for: tuple[str, ...] = ()
+    """The running migrations that keep tasks on the drained node."""
 
 
 class BackupView(View, frozen=True, kw_only=True):

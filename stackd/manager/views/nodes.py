@@ -8,12 +8,13 @@ from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotatio
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.engine.admit.commands.ca import nodes_with_old_root
+from stackd.engine.orchestrate.stop_order import attempts_holding_drain
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
 from stackd.engine.state.routes import dashboard_origins
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
-from stackd.engine.state.values import ManagerStatus, NodeState, NodeWarning
+from stackd.engine.state.values import Availability, ManagerStatus, NodeState, NodeWarning
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
@@ -64,7 +65,14 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         disks=tuple(map(disk_view, description.disks)) if description else (),
         warnings=tuple(f"{one.effect}: {one.cause} (fix: {one.hint})" for one in node_warnings(view, status)) if status else (),
         probed=tuple(one.path for one in status.description.paths) if status and status.state is NodeState.READY else (),
+        drain_waits_for=_awaited_migrations(view, node) if node.availability is Availability.DRAIN else (),
     )
+
+
+def _awaited_migrations(view: View, node: Node) -> tuple[str, ...]:
+    tasks = ((view.services.get(task.service_id), task) for task in view.tasks_of_node(node.id) if is_live(task))
+    jobs = {one.service_id for service, task in tasks if service for one in attempts_holding_drain(view, service, task)}
+    return tuple(sorted(job.name for job in map(view.services.get, jobs) if job is not None))
 
 
 def node_warnings(view: View, status: NodeStatus) -> list[NodeWarning]:

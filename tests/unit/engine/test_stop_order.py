@@ -7,6 +7,7 @@ from stackd.engine.admit.inputs import ForceUpdate, UpdateNode
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
+from stackd.manager.views import node_view
 from stackd.spec.stack import Dependency
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
@@ -47,6 +48,7 @@ def test_drain_waits_for_one_attempt_of_a_migration(node, name, end):
     cluster.new_leader()
     cluster.rounds(5)
     assert cluster.running(name)
+    assert node_view(cluster.view, cluster.view.nodes.get(f"node{node}"), leader="").drain_waits_for == ("shop_migrate",)
     force_drain(cluster, node) if end == "force" else end_migration(cluster, end)
     cluster.rounds(2)
     assert not cluster.running(name)

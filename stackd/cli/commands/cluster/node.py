@@ -366,7 +366,8 @@ class _NodeWaiter:
 def _drain_progress(daemon: Daemon, one: NodeView) -> tuple[str, bool]:
     """Return the progress of a node drain, and True once it is complete. Tasks that are still stopping count as remaining."""
     left = sum(task.state not in _TERMINAL_STATES for task in daemon.call(TASKS, ListRequest(node=one.id)).items)
-    return (f"{count(left, 'task')} left", False) if left else ("drained", True)
+    why = f", waiting for the migration {', '.join(one.drain_waits_for)} (--force interrupts it)" if one.drain_waits_for else ""
+    return (f"{count(left, 'task')} left{why}", False) if left else ("drained", True)
 
 
 def _role_progress(one: NodeView) -> tuple[str, bool]:
