@@ -1,17 +1,20 @@
-"""Scripted deployment scenarios: waiting for a migration job, an automatic revert, and a manual pause."""
+"""Scripted deployment scenarios: waiting for a migration job, a registry or a daemon, a revert, and a manual pause."""
 
 from __future__ import annotations
 
 import asyncio
 
-from stackd.engine.admit.inputs import PauseService
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import PauseService, ReportNode, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, Availability, RolloutState
+from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
 from stackd.simulation.canaries import canary_waits_for_a_decision
 from stackd.simulation.cluster import Violation
 from stackd.simulation.scenario_driver import ScenarioDriver
 from stackd.simulation.stacks import a_service
-from stackd.spec.stack import RestartCondition, ServiceMode, ServiceSpec
+from stackd.spec.stack import RestartCondition, Route, ServiceMode, ServiceSpec, UpdateOrder
 
 MIGRATED, HANGING = "exits-0-after-2s", "starts-in-900s"
 
@@ -71,7 +74,55 @@ async def rollout_is_paused_manually(driver: ScenarioDriver) -> None:
     await driver.cluster.wait_converged()
 
 
+async def registry_fails_for_a_while(driver: ScenarioDriver) -> None:
+    """Let all pulls fail during a release, which must wait. Then let one node's fail, which a replica must leave."""
+    await driver.deploy(a_service())
+    for node in driver.cluster.nodes:
+        node.host.registry_is_overloaded = True
+    await driver.start_deploy(a_service(image="img:v2"))
+    await asyncio.sleep(120.0)
+    if driver.rollout is not RolloutState.UPDATING or not driver.tasks_in(TaskState.RUNNING):
+        raise Violation("the release did not wait for the registry")
+    driver.crash(driver.tasks_in(TaskState.RUNNING)[0])
+    driver.other_node(driver.tasks[-1]).host.registry_is_overloaded = False
+    await driver.cluster.wait_converged()
+
+
+async def daemon_hangs_during_release(driver: ScenarioDriver) -> None:
+    """Stop an entry node's daemon while a new task is starting. The old task, which its proxy knows, must keep running."""
+
+    def routed(image: str) -> ServiceSpec:
+        service = a_service(image=image, order=UpdateOrder.START_FIRST)
+        return replace(service, settings=replace(service.settings, routes=(Route(host="shop.test", port=80),)))
+
+    await driver.deploy(routed("img:v1"))
+    (old,) = driver.running
+    entry = driver.other_node(old)
+    await driver.cluster.submit(UpdateNode(id=entry.id, labels=((ENTRY_LABEL, "on"),), principal=SYSTEM))
+    await driver.start_deploy(routed("img:starts-in-60s"))
+    await driver.cluster.kill_agent(entry)
+    await asyncio.sleep(40.0)
+    await driver.cluster.submit(ReportNode(id=entry.id, state=NodeState.DOWN, host_answers=True))
+    await asyncio.sleep(900.0)
+    if driver.state_of(old) is not TaskState.RUNNING:
+        raise Violation("the release did not wait for the daemon")
+    driver.cluster.start_agent(entry)
+    await driver.cluster.wait_converged()
+
+
+async def node_of_migration_is_drained(driver: ScenarioDriver) -> None:
+    """Drain the node on which a migration runs. It must complete there."""
+    await driver.start_deploy(*a_release(1, "exits-0-after-120s"))
+    await asyncio.sleep(10.0)
+    (migration,) = driver.cluster.view.tasks.values()
+    await driver.set_availability(migration, Availability.DRAIN)
+    await driver.until(lambda: driver.state_of(migration) is TaskState.COMPLETE, "the migration has completed")
+
+
 DEPLOYMENT_SCENARIOS = (
+    registry_fails_for_a_while,
+    daemon_hangs_during_release,
+    node_of_migration_is_drained,
     node_is_drained_while_release_waits,
     failed_release_is_reverted,
     rollout_is_paused_manually,

@@ -65,6 +65,8 @@ class FakeController:
         if self._behaviour.missing or not self._host.registry_up:
             image = self._context.spec.container.image
             raise TaskFault("fake.image.missing", f"No such image: {image}")
+        if self._host.registry_is_overloaded:
+            raise TaskFault("image.registry.unreachable", "503 Service Unavailable", retry=Retry.LATER)
         self._check_files()
         assignment = self._context.assignment
         for name in persistent_volumes(self._context.spec):

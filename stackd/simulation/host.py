@@ -211,6 +211,8 @@ class FakeHost:
         self.states = MemoryTaskStates()
         self.starts: Counter[TaskId] = Counter()
         self.registry_up = True
+        self.registry_is_overloaded = False
+        """If True, pulls fail with an error that the agent retries."""
         self.prefetched: dict[str, float] = {}
         """The time at which the pull of each image that was asked for ahead ends."""
         self.watchers: list[Callable[[FakeHost, Container], None]] = []

@@ -7,8 +7,8 @@ rules run in order, and each sees the results of the earlier ones:
   - When the new task of a move has stayed up or times out, the old task is stopped.
   - A replacement that a silent daemon would cut off is removed.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
-  - A task whose node keeps failing to pull its image is scheduled again.
   - A task that has ended is replaced if its restart policy allows.
+  - A task whose node keeps failing to pull its image is scheduled again.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.
 
 A replacement is created immediately, with the version that `containment` chooses, and is prepared during the restart delay.
@@ -58,8 +58,8 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
         _finish_moves(slots, slot)
     _withdraw_cut_off(slots, slot)
     _evict(slots, slot)
-    _leave_failed_pulls(slots, slot)
     _restart_ended(slots, slot)
+    _leave_failed_pulls(slots, slot)
     if slots.service.settings.mode is ServiceMode.REPLICATED and len(slot.live) == 1:
         _finish_moves(slots, slot)  # the loss of the old task ends the move
     if slots.service.one_off is None or not slots.service.one_off.awaits_client:

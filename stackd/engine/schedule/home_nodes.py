@@ -78,7 +78,8 @@ class _HomeChooser:
     def _keeps_rejecting(self, node_id: NodeId, earlier: Sequence[Task]) -> bool:
         """Return True if the node can't start the task at all, perhaps for lack of an image that another node has."""
         info = self._nodes.get(node_id)
-        is_rejected = bool(earlier) and self._view.status_of(earlier[0].id).state is TaskState.REJECTED
+        last = self._view.status_of(earlier[0].id) if earlier else None
+        is_rejected = last is not None and (last.state is TaskState.REJECTED or last.lacks_image)
         return is_rejected and info is not None and info.recent_failures >= FAILURE_THRESHOLD
 
     def _take(self, node_id: NodeId, earlier: Sequence[Task]) -> bool:

@@ -15,11 +15,15 @@ from stackd.base.time import Instant
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.tables import Index
+from stackd.engine.state.task_state import is_terminal
 
 FAILURE_THRESHOLD = 5
 """Number of recent failures of a task spec on a node from which the scheduler chooses that node only if the spec keeps failing
 on all others too (semantics 12.6).
 """
+
+_ONGOING = Instant(2**63 - 1)
+"""The time of a failure that hasn't ended, and so is always recent."""
 
 
 class Failure(NamedTuple):
@@ -36,7 +40,7 @@ def failure_of(task: Task | None, status: TaskStatus | None) -> Failure | None:
     if task is None or status is None or not task.node_id:
         return None
     if status.lacks_image:  # its node retries by itself
-        return Failure(task.spec, task.node_id, status.at, FAILURE_THRESHOLD)
+        return Failure(task.spec, task.node_id, status.at if is_terminal(status.state) else _ONGOING, FAILURE_THRESHOLD)
     return Failure(task.spec, task.node_id, status.at) if status.has_failed else None
 
 
