@@ -53,6 +53,8 @@ def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 def _environment_warnings(view: View, stack: str) -> Iterator[WarningView]:
     """Yield a warning for each host name that is shared between environments, unless their sources differ too."""
+    if (own := view.stacks.get(stack)) is None or not (own.environment or own.suffix):
+        return  # the other stack has the warning, and this one's status stays memoized
     claims = (one for row in view.services_of_stack(stack) if not row.removing for one in route_claims(view, row))
     for host, service in {one.route.host: one.service for one in claims}.items():
         rivals = (one for one in _index(view).on_host(host) if are_in_other_environments(view, stack, one.stack))
