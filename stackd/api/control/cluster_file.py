@@ -61,7 +61,7 @@ class DriftView(Message, frozen=True, kw_only=True):
 
 
 class UndoPlan(Message, frozen=True, kw_only=True):
-    """What applying the whole cluster file would change, and what it would take away."""
+    """The changes and losses that applying the whole cluster file would cause."""
 
     entries: tuple[EntryPlanView, ...]
     losses: tuple[str, ...]
