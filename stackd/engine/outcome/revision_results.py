@@ -153,8 +153,16 @@ def release_result(view: View, release: Release) -> Result:
 
 
 def open_releases(view: View, stacks: Iterable[str]) -> list[Release]:
-    """Return the current releases of `stacks` whose result may still change."""
-    return [one for name in stacks for one in view.stored_releases(name)[-1:] if not (one.has_worked or one.replaced_at)]
+    """Return the current releases of `stacks` whose result may still change. One that was superseded, and defines no service
+    any more, has nothing that could recover.
+    """
+
+    def may_change(release: Release) -> bool:
+        row = view.manifests.get(release.manifest)
+        is_void = release.state is RevisionState.SUPERSEDED and not (row and row.stack.services)
+        return not (release.has_worked or release.replaced_at or is_void)
+
+    return [one for name in stacks for one in view.stored_releases(name)[-1:] if may_change(one)]
 
 
 def failures_of(view: View, revision: Revision) -> list[tuple[Service, Cause]]:
