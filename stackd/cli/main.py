@@ -51,7 +51,7 @@ SECTIONS = {
     ),
     "Deploy from git": (
         CommandEntry("source", "sources.source:source", "Manage deployment sources."),
-        CommandEntry("sync", "sources.status:sync", "Sync sources now instead of at the next poll."),
+        CommandEntry("sync", "sources.sync:sync", "Sync sources now instead of at the next poll."),
         CommandEntry("approve", "sources.approve:approve", "Approve and deploy a pending commit."),
         CommandEntry("history", "sources.history:history", "List recent revisions, or show the changes of one."),
         CommandEntry("diff", "sources.rollback:diff", "Show the changes between two revisions or sources."),

@@ -5,7 +5,8 @@ Loaded stacks are compared, not lines: two pipelines often change neighboring li
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
+from typing import NamedTuple
 
 from msgspec import Struct, structs
 
@@ -25,13 +26,45 @@ def descends_from(graph: CommitGraph, later: str, commit: str) -> bool:
     return commit in seen
 
 
-def keeps_changes(parent: SourceSnapshot, commit: SourceSnapshot, later: SourceSnapshot) -> bool:
-    """Return True if every setting that `commit` has changed has the same value in `later`. If one of the two has errors, that
-    can't be told.
+class Inheritance(NamedTuple):
+    """What a descendant has of a commit. `lost` are the stacks in which it lacks one of the commit's changes, or None if errors
+    hide that. `removed` are those that the commit removed.
     """
-    if commit.problems or commit.broken or later.problems:
-        return False
-    return _keeps(*({stack.spec.name: stack.spec for stack in one.stacks} for one in (parent, commit, later)))
+
+    lost: frozenset[str] | None
+    removed: frozenset[str] = frozenset()
+
+    def keeps(self, stacks: Set[str]) -> bool:
+        """Return True if the descendant has the commit's version of `stacks`."""
+        return self.lost is not None and self.lost.isdisjoint(stacks)
+
+
+def differing_stacks(parent: SourceSnapshot, commit: SourceSnapshot) -> frozenset[str]:
+    """Return the stacks that a commit has added, changed, broken or removed."""
+    before, after = _definitions(parent), _definitions(commit)
+    return frozenset(name for name in before | after if before.get(name) != after.get(name))
+
+
+def inheritance_of(parent: SourceSnapshot, commit: SourceSnapshot, later: SourceSnapshot) -> Inheritance:
+    """Find the stacks in which a setting that `commit` has changed has another value in `later`. A stack that equals its
+    parent's may have changed earlier in the same push, so any difference in it counts.
+    """
+    if commit.problems or later.problems:
+        return Inheritance(None)
+    before, after, last = map(_definitions, (parent, commit, later))
+    lost = {one.name for one in commit.broken}
+    for name in before | after:
+        old, new = before.get(name), after.get(name)
+        if new != last.get(name) and (old == new or not _keeps(old, new, last.get(name))):
+            lost.add(name)
+    return Inheritance(frozenset(lost), frozenset(before.keys() - after.keys()))
+
+
+def _definitions(snapshot: SourceSnapshot) -> dict[str, object]:
+    return {
+        **{one.spec.name: one.spec for one in snapshot.stacks},
+        **{one.name: one.problem.message for one in snapshot.broken},
+    }
 
 
 def _keeps(before: object, after: object, later: object) -> bool:

@@ -1,11 +1,12 @@
-"""The control service method that reports what has become of one commit."""
+"""The control service methods that sync some stacks of a source, and report what has become of one commit."""
 
 from __future__ import annotations
 
 import enum
 
 from stackd.api.control.plans import PLAN_SECONDS
-from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.control.revisions import EvidenceView
+from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
@@ -26,31 +27,50 @@ class CommitState(enum.StrEnum):
 
 
 class CommitResultRequest(Message, frozen=True, kw_only=True):
-    """Request for the result of `commit`, which may be abbreviated, in the git source `source`."""
+    """Request for the result of `commit`, which may be abbreviated, in `source`. `stacks` are judged instead of those that the
+    commit changed. Without `commit`, the source's newest one is meant; a client repeats it in `newest`, so that it stays fixed.
+    """
 
     source: str
     commit: str
+    stacks: tuple[str, ...] = ()
+    newest: str = ""
+
+
+class SyncStacksRequest(Message, frozen=True, kw_only=True):
+    """Request to poll a source now, and to undo the manual changes to only these of its stacks."""
+
+    source: str
+    stacks: tuple[str, ...]
 
 
 class CommitResultView(View, frozen=True, kw_only=True):
     """The state of a commit in one source. If `included_in` is set, the state is that of this descendant, which took its place
     and still has its changes.
+
+    - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
+    - `services`: their services that have not converged.
+    - `evidence`: the tasks that made it fail.
     """
 
     commit: str
     state: CommitState
     message: str
     included_in: str = ""
+    stacks: tuple[str, ...] | None = None
+    services: tuple[str, ...] = ()
+    evidence: tuple[EvidenceView, ...] = ()
 
 
-_NAMED_SOURCE = Scope(lambda request: Targets(sources=(request.source,)))
+_STACKS_OF_SOURCE = Scope(lambda request: Targets(shared_sources=(request.source,), stacks=request.stacks))
 
+SYNC_STACKS = Unary("Control.SyncStacks", SyncStacksRequest, Empty, needs=UserRole.DEPLOYER, scope=_STACKS_OF_SOURCE)
 COMMIT_RESULT = Unary(
     "Control.CommitResult",
     CommitResultRequest,
     CommitResultView,
     needs=UserRole.DEPLOYER,
-    scope=_NAMED_SOURCE,
+    scope=_STACKS_OF_SOURCE,
     timeout_seconds=PLAN_SECONDS,
 )
 

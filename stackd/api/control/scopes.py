@@ -29,7 +29,7 @@ def _sync(request: Any) -> Targets:
         return Targets(refused="sync all sources at once")
     approves = request.approve_prune or request.adopt or request.abandon_volumes
     return Targets(
-        sources=(request.source,), refused="approve a git source's removal or takeover of stacks" if approves else ""
+        shared_sources=(request.source,), refused="approve a git source's removal or takeover of stacks" if approves else ""
     )
 
 

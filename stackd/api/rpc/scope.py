@@ -21,6 +21,7 @@ class Targets:
     - `services`: services or tasks, by name, ID or ID prefix.
     - `objects`: networks, configs and secrets, likewise.
     - `sources`: git sources, which belong to the caller if all their stacks do.
+    - `shared_sources`: sources that need only have one of the caller's stacks. The handler keeps to those stacks.
     - `decrypts`: the request has files that are encrypted for the cluster's key.
     - `refused`: set if no limited user may make the request. It completes the sentence "NAME may not ...".
     """
@@ -32,6 +33,7 @@ class Targets:
     sources: tuple[str, ...] = ()
     decrypts: bool = False
     refused: str = ""
+    shared_sources: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

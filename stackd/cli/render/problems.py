@@ -15,7 +15,11 @@ MAX_SHOWN = 10
 
 def problem_blocks(status: StatusView, now: Instant) -> list[str]:
     """Format the cluster problems that require action, followed by the warnings, for `stackd status`."""
-    problems = status.problems if status.problems is not None else _derive_problems(status)
+    return format_problems(status.problems if status.problems is not None else _derive_problems(status), now)
+
+
+def format_problems(problems: Sequence[ProblemView], now: Instant) -> list[str]:
+    """Format the first problems and the first warnings, each as a block of text."""
     blocks = []
     for mark in ("problem", "warning"):
         found = [one for one in problems if _severity(one) == mark]

@@ -1,59 +1,107 @@
-"""Syncs a git source, and waits for the result of one commit."""
+"""Syncs a source, and waits for the result of one commit, or of some stacks."""
 
 from __future__ import annotations
 
-import click
+from collections.abc import Generator
+from dataclasses import replace
 
-from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView, CommitState
-from stackd.api.control.service import STATUS, SYNC, SyncRequest
+import click
+from msgspec import structs
+
+from stackd.api.control.commits import (
+    COMMIT_RESULT,
+    CommitResultRequest,
+    CommitResultView,
+    CommitState,
+)
+from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
-from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
-from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.cli.wait.revert import or_revert
+from stackd.cli.core.errors import RolloutError, RolloutTimedOut
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
+from stackd.cli.wait.progress import ProgressDisplay
+from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
+from stackd.cli.wait.revert import REVERT_SECONDS
+from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
+from stackd.cli.wait.waiter import Report, follow
+
+_HINT = "the deployment continues; run the command again to keep waiting"
+_UNFINISHED = (CommitState.PENDING, CommitState.ROLLING)
 
 
-def sync_commit(
-    daemon: Daemon, invocation: Invocation, request: SyncRequest, commit: str, timeout: Duration
-) -> CommitResultView:
-    """Return the result of a commit that has converged. Raises the error that matches any other result."""
-    names = _sync_chain(daemon, request)
-    result = CommitResultView(commit=commit, state=CommitState.PENDING, message="")
+class CommitWait:
+    """A wait for one commit. `result` is the manager's latest answer."""
 
-    def poll() -> PollResult:
-        nonlocal result
-        result = daemon.call(COMMIT_RESULT, CommitResultRequest(source=request.source, commit=commit))
-        return PollResult({commit: describe_commit(result)}, result.state not in (CommitState.PENDING, CommitState.ROLLING))
+    def __init__(self, daemon: Daemon, request: CommitResultRequest) -> None:
+        self._daemon = daemon
+        self._request = request
+        self._services: dict[str, None] = {}
+        self.result = CommitResultView(commit=request.commit, state=CommitState.PENDING, message="no manager has answered")
 
-    wait_with_progress(invocation, poll, timeout, "the deployment continues; run the command again to keep waiting")
-    message = f"source {request.source}: {describe_commit(result)}"
-    hint = f"run `stackd history {result.commit[:12]}` for details"
-    match result.state:
-        case CommitState.CONVERGED:
-            return result
-        case CommitState.BLOCKED:
-            raise Refused("source.waits", message, hint="run `stackd status` to see how to continue")
-        case CommitState.REFUSED:
-            raise StackdError("source.commit.refused", message, hint="push a commit that corrects the error")
-        case CommitState.ROLLED_BACK:
-            raise RolledBack("rollout.rolled_back", message, hint=hint)
-        case CommitState.SUPERSEDED:
-            raise Superseded("rollout.superseded", message, hint="run `stackd history` to see the later commits")
-        case _:
-            error = RolloutFailed("rollout.failed", message, hint=hint)
-            raise or_revert(daemon, error, lambda one: one.source in names and one.commit == result.commit)
+    def run(self, display: ProgressDisplay, timeout: Duration) -> None:
+        """Wait until the commit has converged. Raises the error that matches any other result."""
+        follow(display, self._reports(timeout), _HINT)
+
+    def describe(self) -> str:
+        included = f" (as part of {self.result.included_in[:12]})" if self.result.included_in else ""
+        return f"{self.result.commit[:12]}{included}: {self.result.message}"
+
+    def _reports(self, timeout: Duration) -> Generator[Report]:
+        report = Report({})
+        for report in polls(self._poll, timeout):
+            yield report
+            if self.result.state not in _UNFINISHED:
+                break
+        if self.result.state is CommitState.FAILED:
+            poll_until(self._is_reverted, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
+        if self.result.state is not CommitState.CONVERGED:
+            raise self._error(report)
+
+    def _poll(self) -> Report:
+        self.result = self._daemon.call(COMMIT_RESULT, self._request)
+        self._request = structs.replace(self._request, newest=self.result.commit)
+        self._services |= dict.fromkeys(self.result.services)
+        is_ours = self.result.state not in (CommitState.ROLLED_BACK, CommitState.SUPERSEDED)  # or they run another release
+        names = tuple(self._services) if is_ours else ()
+        services = self._daemon.call(SERVICES, ListRequest(names=names)).items if names else ()
+        versions = {one.name: one.spec_version for one in services}
+        report = Report.of_services(services, verdicts(services, RolloutExpectation(tuple(versions), submissions=versions)))
+        return replace(report, lines={"": self.describe(), **report.lines}) if self.result.state in _UNFINISHED else report
+
+    def _is_reverted(self) -> bool:
+        if (later := self._daemon.call(COMMIT_RESULT, self._request)).state is CommitState.ROLLED_BACK:
+            self.result = later
+        return self.result.state is CommitState.ROLLED_BACK
+
+    def _error(self, last: Report) -> StackdError:
+        result, message = self.result, f"source {self._request.source}: {self.describe()}"
+        if result.state is CommitState.BLOCKED:
+            return Refused("source.waits", message, hint="run `stackd status` to see how to continue")
+        if result.state is CommitState.REFUSED:
+            return StackdError("source.commit.refused", message, hint="push a commit that corrects the error")
+        error: RolloutError
+        if result.state in _UNFINISHED:
+            error = RolloutTimedOut("cli.wait.timeout", f"timed out; {self.describe()}", hint=_HINT)
+        else:
+            subject = result.stacks[0] if result.stacks else result.commit[:12]
+            error = result_error(
+                STORED_RESULTS.get(result.state, RolloutResult.FAILED), message, f"run `stackd history {subject}` for details"
+            )
+        error.problems = tuple(
+            one.problem for one in last.verdicts if one.problem and one.result is not RolloutResult.CONVERGED
+        )
+        error.evidence = result.evidence
+        if result.stacks is None and result.state not in _UNFINISHED:  # an older manager has it only in the history
+            history = self._daemon.call(HISTORY, HistoryRequest()).items
+            error.evidence = next((one.evidence for one in history if one.commit == result.commit and one.evidence), ())
+        return error
 
 
-def describe_commit(result: CommitResultView) -> str:
-    included = f" (as part of {result.included_in[:12]})" if result.included_in else ""
-    return f"{result.commit[:12]}{included}: {result.message}"
-
-
-def _sync_chain(daemon: Daemon, request: SyncRequest) -> list[str]:
-    """Sync the sources that the requested one follows, then that one, and return their names. An error is only a warning,
-    because it may be that of a newer commit.
+def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
+    """Sync the sources that the requested one follows, then that one. An error is only a warning, because it may be that of a
+    newer commit, or of another stack.
     """
     upstream = {one.name: one.after for one in daemon.call(STATUS, Empty()).sources}
     requests = [request]
@@ -63,8 +111,7 @@ def _sync_chain(daemon: Daemon, request: SyncRequest) -> list[str]:
         try:
             daemon.call(SYNC, one)
         except StackdError as error:
-            if one.source not in upstream:
+            if error.code in ("source.not_found", "api.access.denied"):
                 raise
             if not isinstance(error, Unavailable):
                 click.echo(f"warning: source {one.source}: {error.message}", err=True)
-    return [one.source for one in requests]

@@ -30,6 +30,8 @@ def command_result(snapshot: Services, expectation: RolloutExpectation) -> Rollo
     evaluated = verdicts(snapshot.items, expectation)
     stored = [snapshot.results[key] for key in expectation.revisions if key in snapshot.results]
     result = _worst(STORED_RESULTS.get(state, RolloutResult.WAITING) for state in stored) if stored else outcome(evaluated)
+    if result is RolloutResult.CONVERGED and expectation.needs_all:
+        result = outcome(one for one in evaluated if one.result is not RolloutResult.SUPERSEDED)
     if result is RolloutResult.CONVERGED:
         return outcome(one for one in evaluated if one.name in expectation.gone)
     awaited = _awaited(snapshot, expectation)

@@ -39,12 +39,16 @@ def _find_revert(daemon: Daemon, is_ours: IsOurs) -> RolledBack | None:
     revert = next((one for one in automatic if one.back_from == failed.commit), None)
     if revert is None:
         return None
+    stacks = revert.changed or ()
     summary = "reverted to the previous version"
-    if failed.source:
+    if failed.source and stacks:
+        summary = f"source {failed.source}: {', '.join(stacks)} {'was' if len(stacks) == 1 else 'were'} reverted"
+    elif failed.source:
         summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
     hint = "run `stackd history` to see both revisions, then deploy a fixed version"
     if failed.snapshots:
-        hint += f"; to undo its changes to the data too, run `stackd rollback {revert.id} --with-data`"
+        target = stacks[0] if len(stacks) == 1 else revert.id
+        hint += f"; to undo its changes to the data too, run `stackd rollback {target} --with-data`"
     error = RolledBack("rollout.rolled_back", f"{summary}: {failed.message}", hint=hint)
     error.evidence = failed.evidence
     return error

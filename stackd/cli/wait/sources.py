@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -10,12 +10,14 @@ from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryR
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
 from stackd.base.time import SECOND, Duration
-from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.wait.poll import PollResult, wait_with_progress
+from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.rollout import wait_for
+from stackd.cli.wait.results import STORED_RESULTS, result_error
+from stackd.cli.wait.rollout import rollout_reports
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+from stackd.cli.wait.waiter import Report, follow
+from stackd.cli.wait.watch import FOLLOW_UP_HINT
 
 _COMMIT = 12
 
@@ -30,29 +32,35 @@ def wait_for_sources(
     Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
     reverted, or was rolled back earlier and so isn't retried.
     """
+    follow(create_display(invocation), _reports(daemon, invocation, source, earlier, timeout), FOLLOW_UP_HINT)
+
+
+def _reports(
+    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
+) -> Generator[Report]:
     status = daemon.call(STATUS, Empty())
-    if awaiting := [one.name for one in _selected(status, source) if any(wait.image for wait in one.waits)]:
+    if awaiting := [one.name for one in selected_sources(status, source) if any(wait.image for wait in one.waits)]:
         poll = partial(_poll_images, daemon, invocation, source)
-        wait_with_progress(invocation, poll, timeout, "push the image, or correct its tag")
+        yield from poll_reports(poll, timeout, "push the image, or correct its tag")
         for name in awaiting:
             status = daemon.call(SYNC, SyncRequest(source=name, only_news=True))
     expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
-    reverting = {(one.name, one.seen) for one in _selected(status, source) if one.reverts}
+    reverting = {(one.name, one.seen) for one in selected_sources(status, source) if one.reverts}
     may_revert = (lambda one: (one.source, one.commit) in reverting) if reverting else None
-    wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
+    yield from rollout_reports(daemon, expectation, timeout, may_revert)
     awaited = {one.name: one.seen for one in status.sources}
-    for one in _selected(daemon.call(STATUS, Empty()), source):
+    for one in selected_sources(daemon.call(STATUS, Empty()), source):
         if one.seen == awaited.get(one.name):  # a newer commit has a result of its own
             _raise_unless_converged(daemon, one)
 
 
 def _poll_images(daemon: Daemon, invocation: Invocation, source: str) -> PollResult:
-    waits = [wait for one in _selected(daemon.call(STATUS, Empty()), source) for wait in one.waits if wait.image]
+    waits = [wait for one in selected_sources(daemon.call(STATUS, Empty()), source) for wait in one.waits if wait.image]
     is_open = any(one.until and datetime.fromisoformat(one.until).timestamp() * SECOND > invocation.now() for one in waits)
     return PollResult({one.image: f"{one.stack} is waiting for the image {one.image}" for one in waits}, done=not is_open)
 
 
-def _selected(status: StatusView, source: str) -> list[SourceView]:
+def selected_sources(status: StatusView, source: str) -> list[SourceView]:
     return [one for one in status.sources if source in ("", one.name)]
 
 
@@ -66,13 +74,17 @@ def _expectation(
     """
     owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
     awaited = {name for one in services if not one.stopped for name in one.waits_for}
-    idle = {one.name for one in services if one.stopped and one.outcome and one.outcome.has_converged} - awaited
+    labels = {one.name: one.label for one in status.sources}
+    changed = {stack.name for stack in status.stacks if stack.revision == labels.get(stack.source)}
+    stopped = (one for one in services if one.stopped)
+    idle = {one.name for one in stopped if one.stack not in changed or (one.outcome and one.outcome.has_converged)} - awaited
     submissions = {
         one.name: one.spec_version for one in services if one.stack in owned and not (one.removing or one.name in idle)
     }
-    states = {one.revision: one.state for one in _selected(status, source) if one.revision}
+    states = {one.revision: one.state for one in selected_sources(status, source) if one.revision}
     is_resumed = any(one.outcome and one.outcome.state == "rolling" for one in earlier if one.name in submissions)
-    has_failed = "failed" in states.values()
+    outcomes = (one.outcome for one in services if one.outcome and one.name in submissions)
+    has_failed = "failed" in states.values() or any(one.state == "failed" and not one.has_converged for one in outcomes)
     reports_revisions = not {"rolling", "rolled_back"}.isdisjoint(states.values()) or (has_failed and not is_resumed)
     return RolloutExpectation(
         services=tuple(submissions),
@@ -80,6 +92,7 @@ def _expectation(
         earlier_refusals={} if has_failed else refusals_of(earlier),
         submissions=submissions,
         revisions=tuple(states) if reports_revisions else (),
+        needs_all=True,
     )
 
 
@@ -90,18 +103,18 @@ def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
     After a rollback, the source's state is that of the earlier commit, so the result is looked up in the history.
     """
     commit, result, back = source.label, source.state, ""
+    if result == "converged" and source.hold is None and not source.held_stacks:
+        return
+    history = daemon.call(HISTORY, HistoryRequest(source=source.name)).items
     if source.hold is not None and source.hold.commit == source.seen:
         commit, back = source.seen, f", and the source was reverted to {source.label[:_COMMIT]}"
-        if source.hold.principal.startswith("system:"):
-            result = "rolled_back"
-        else:
-            history = daemon.call(HISTORY, HistoryRequest(source=source.name)).items
-            result = next((one.result for one in history if one.commit == commit), "")
+        is_automatic = source.hold.principal.startswith("system:")
+        result = "rolled_back" if is_automatic else next((one.result for one in history if one.commit == commit), "")
+    elif source.held_stacks and history and history[0].back_from == source.seen and history[0].principal.startswith("system:"):
+        result = "rolled_back"
     subject, hint = f"source {source.name}: {commit[:_COMMIT]}", f"run `stackd history {commit[:_COMMIT]}` for details"
-    match result:
-        case "rolled_back":
-            raise RolledBack("rollout.rolled_back", f"{subject} was rolled back{back}", hint=hint)
-        case "failed":
-            raise RolloutFailed("rollout.failed", f"{subject} has failed{back}", hint=hint)
-        case "superseded":
-            raise Superseded("rollout.superseded", f"{subject} was superseded before it converged{back}", hint=hint)
+    ending = {"rolled_back": "was rolled back", "failed": "has failed", "superseded": "was superseded before it converged"}
+    if result in ending:
+        error = result_error(STORED_RESULTS[result], f"{subject} {ending[result]}{back}", hint)
+        error.evidence = next((one.evidence for one in history if one.commit == commit and one.evidence), ())
+        raise error

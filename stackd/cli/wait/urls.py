@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 
 import click
 
 from stackd.api.control.urls import URLS, UrlsRequest, UrlView
+from stackd.api.views import ProblemView, StatusView
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
 
@@ -29,3 +30,9 @@ def url_lines(urls: Sequence[UrlView]) -> list[str]:
     width = max((len(one.service) for one in shown), default=0)
     lines = [f"  {one.service.ljust(width)}  {one.url}" + (f"  ({one.message})" if one.message else "") for one in shown]
     return [*lines, f"  and {more} more; use `-o json` to list all"] if more > 0 else lines
+
+
+def deployment_warnings(status: StatusView, stacks: Set[str], urls: Sequence[UrlView]) -> list[ProblemView]:
+    """Return the reasons why converged stacks may still not work."""
+    concerned = stacks if all(one.served for one in urls) else {*stacks, ""}  # such as a missing entry node
+    return [one for one in status.problems or () if one.kind in ("port", "name", "out-of-memory") and one.stack in concerned]

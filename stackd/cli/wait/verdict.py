@@ -36,7 +36,8 @@ class RolloutExpectation:
     that another change superseded it.
 
     `revisions` has the IDs of the deployments whose stored results decide. Without any, the services' outcomes do.
-    `fails_fast` ends the wait when a service keeps crashing.
+    `fails_fast` ends the wait when a service keeps crashing. With `needs_all`, the services of stacks that the revisions
+    didn't change must converge too.
     """
 
     services: tuple[str, ...]
@@ -47,6 +48,7 @@ class RolloutExpectation:
     submissions: Mapping[str, int] = field(default_factory=dict)
     revisions: tuple[str, ...] = ()
     fails_fast: bool = False
+    needs_all: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import cached_property
 
+from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.model import Config, Network, Secret, Service
 from stackd.engine.state.ownership import Claims, versions_of
 from stackd.engine.state.user_limits import StackLimit
@@ -77,6 +78,10 @@ class LimitedAccess:
         """Return True if a git source has stacks, and all of them are the user's."""
         stacks = [stack.name for stack in self.view.stacks.values() if stack.owner.source == name]
         return bool(name and stacks) and all(map(self.limit.covers, stacks))
+
+    def shares_source(self, name: str) -> bool:
+        """Return True if a source has one of the user's stacks."""
+        return any(map(self.limit.covers, stacks_of_source(self.view, name)))
 
     def has_pushed(self, image: PushedImage) -> bool:
         """Return True if an image was uploaded to the cluster for use by all of the user's stacks, either by this user or by

@@ -246,6 +246,14 @@ class Volume(Record, tag="volume"):
         return f"{self.name}@{self.node_id}"
 
 
+class DeferredChanges(Record):
+    """The stacks that were not deployed with `commit`: those that it changed, and those that an earlier commit had."""
+
+    commit: str
+    stacks: tuple[str, ...] = ()
+    inherited: tuple[str, ...] = ()
+
+
 class SourceStatus(Record, tag="source-status"):
     """The result of the last poll of a GitOps source. If `error` is set, nothing was deployed, unless it is about skipped
     stacks.
@@ -271,6 +279,7 @@ class SourceStatus(Record, tag="source-status"):
     untold: Annotated[str, since(4)] = ""
     passed: Annotated[tuple[SkippedCommit, ...], since(5)] = ()
     skipped: Annotated[tuple[SkippedFile, ...], since(6)] = ()
+    deferred: Annotated[tuple[DeferredChanges, ...], since(8)] = ()
 
     @property
     def key(self) -> str:

@@ -53,6 +53,7 @@ def _refused_actions(access: LimitedAccess, targets: Targets) -> Iterator[str]:
     yield from (f'access the stack "{name}"' for name in targets.stacks if not covers(name))
     yield from (f'access the volume "{name}"' for name in targets.volumes if not access.owns_volume(name))
     yield from (f'access the source "{name}"' for name in targets.sources if not access.owns_source(name))
+    yield from (f'access the source "{name}"' for name in targets.shared_sources if not access.shares_source(name))
     for name in targets.services:
         if not all(covers(service.stack) for service in _services_meant_by(view, name)):
             yield f'access the service "{name}"'

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from stackd.api.control import service
+from stackd.api.control.commits import SYNC_STACKS, SyncStacksRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
@@ -20,12 +21,14 @@ from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.control.audit import requested_events, sync_actions
 from stackd.manager.control.handlers import ManagerIdentity, SourceControl
 from stackd.manager.control.held_losses import check_may_prune
+from stackd.manager.control.stack_sync import check_not_refused, sync_stacks
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
+from stackd.manager.sources.commit_results import find_source, focus_of
 from stackd.manager.views.contained import placeholder
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import SETTINGS
@@ -101,6 +104,11 @@ class StatusHandlers:
             await check_may_prune(self._view, self._sources, request.source, caller)
         if actions := sync_actions(self._view, request, caller.principal):
             await self._writer.execute(*actions)
+        source = self._view.sources.get(request.source)
+        if source is not None and (focus := focus_of(self._view, source, (), caller.limit)).hides_others:
+            await sync_stacks(self._writer, self._sources, source, focus, repairs=not request.only_news)
+            check_not_refused(self._writer, source, focus)
+            return self.current()
         await self._sources.sync_now(
             request.source,
             approve_prune=request.approve_prune,
@@ -109,6 +117,15 @@ class StatusHandlers:
             abandoned=request.abandon_volumes,
         )
         return self.current()
+
+    @handles(SYNC_STACKS)
+    async def sync_stacks(self, request: SyncStacksRequest, caller: Caller) -> Empty:
+        source = find_source(self._view, request.source)
+        if actions := sync_actions(self._view, service.SyncRequest(source=source.name), caller.principal):
+            await self._writer.execute(*actions)
+        focus = focus_of(self._view, source, request.stacks, caller.limit)
+        await sync_stacks(self._writer, self._sources, source, focus, repairs=True)
+        return Empty()
 
     @handles(service.EVENTS)
     async def events(self, request: service.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:

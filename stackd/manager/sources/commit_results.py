@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -10,26 +11,39 @@ from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, Commi
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
+from stackd.engine.state.deferred_changes import stacks_of_source
+from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SourceKind
-from stackd.gitops.ancestry import descends_from, keeps_changes
+from stackd.engine.state.view import View
+from stackd.gitops.ancestry import Inheritance, descends_from, differing_stacks, inheritance_of
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.planner import SourcePlanner
-from stackd.manager.views.commits import UNSUCCESSFUL, commit_result, current_commits, source_chain
+from stackd.manager.views.commits import (
+    UNSUCCESSFUL,
+    Focus,
+    changed_stacks,
+    commit_result,
+    current_commits,
+    newest_commit,
+    source_chain,
+)
 
 SEARCHES_KEPT = 100
 """Number of searches in git that are remembered, because each waiting client repeats its request."""
 
 
 class _Search(NamedTuple):
-    """A commit's full ID ("" if the branch lacks it), and for each current commit that descends from it, whether that still has
-    its changes.
+    """A commit's full ID ("" if the branch lacks it), the stacks in which it differs from its parent, and what has become of
+    them in each current commit that descends from it.
     """
 
     commit: str
-    descendants: dict[str, bool]
+    changed: frozenset[str]
+    descendants: dict[str, Inheritance]
 
 
 class CommitHandlers:
@@ -42,33 +56,61 @@ class CommitHandlers:
 
     @handles(COMMIT_RESULT)
     async def commit_result(self, request: CommitResultRequest, caller: Caller) -> CommitResultView:
-        view, source = self._writer.view, self._git_source(request.source)
+        view = self._writer.view
+        source = find_source(view, request.source)
+        if request.commit and source.kind is not SourceKind.GIT:
+            message = f"source {source.name} is a directory, which has no commits"
+            raise Refused("source.git.needed", message, hint="omit --commit")
+        asked = focus_of(view, source, request.stacks, caller.limit)
+        result = await self._find(source, request, asked)
+        if caller.limit is None:
+            return result
+        access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
+        evidence = tuple(one for one in result.evidence if access.owns_name(one.task))
+        return replace(result, evidence=evidence, services=tuple(filter(access.owns_service, result.services)))
+
+    async def _find(self, source: Source, request: CommitResultRequest, asked: Focus) -> CommitResultView:
+        view = self._writer.view
         current = current_commits(view, source)
-        known = _expand(request.commit, {*current, *(row.label for row in revisions_of(view, source.name))})
-        own = self._result(source, known or request.commit)
-        if own.state is not CommitState.SUPERSEDED:
+
+        def focus_on(changed: Set[str]) -> Focus:
+            """Narrow a limited user's stacks to those that the commit changed, if there are any."""
+            is_fixed = request.stacks or not request.commit
+            return asked if is_fixed else asked._replace(stacks=asked.stacks & changed or asked.stacks)
+
+        def own_result(commit: str) -> CommitResultView:
+            return self._result(source, commit, focus_on(changed_stacks(self._writer.view, source, commit)))
+
+        if not (prefix := request.commit or request.newest or newest_commit(view, source)):
+            return self._not_polled(source, own_result(""))
+        known = _expand(prefix, {*current, *(row.label for row in revisions_of(view, source.name))})
+        own = own_result(known or prefix)
+        if own.state is not CommitState.SUPERSEDED or source.kind is not SourceKind.GIT:
             return own
         search = await self._search(source, own.commit, current)
         if not (search.commit or known):
-            message = f"commit {request.commit} is not among the recent commits of the branch that source {source.name} follows"
+            message = f"commit {prefix} is not among the recent commits of the branch that source {source.name} follows"
             raise NotFound("source.commit.unknown", message, hint="push the commit, or check the ref with `stackd source ls`")
-        own = self._result(source, search.commit or known)
+        own = own_result(search.commit or known)
         if own.state is not CommitState.SUPERSEDED:
             return own
         if current != current_commits(self._writer.view, source) or not (known or search.descendants):
             return self._not_polled(source, own)
-        return self._of_descendants(source, own, search)
+        changed = search.changed | changed_stacks(self._writer.view, source, own.commit)
+        return self._of_descendants(source, own, search, focus_on(changed) if asked.stacks else Focus(changed))
 
-    def _of_descendants(self, source: Source, own: CommitResultView, search: _Search) -> CommitResultView:
+    def _of_descendants(self, source: Source, own: CommitResultView, search: _Search, focus: Focus) -> CommitResultView:
         """Return the state of the first descendant that has the commit's changes, and has converged or still may."""
-        reason = own.message
-        for later, has_changes in search.descendants.items():
-            result = self._result(source, later)
+        for later, inheritance in search.descendants.items():
+            has_changes = inheritance.keeps(focus.stacks)
+            result = self._result(source, later, focus._replace(removed=inheritance.removed))
             if has_changes and result.state not in (*UNSUCCESSFUL, CommitState.SUPERSEDED):
                 return replace(result, commit=own.commit, included_in=later)
             why = f"did not converge: {result.message}" if has_changes else "has undone or replaced its changes"
-            reason = f"superseded by {later[:12]}, which {why}"
-        return replace(own, message=reason)
+            own = replace(
+                own, message=f"superseded by {later[:12]}, which {why}", evidence=result.evidence if has_changes else ()
+            )
+        return own
 
     def _not_polled(self, source: Source, own: CommitResultView) -> CommitResultView:
         for one in source_chain(self._writer.view, source):
@@ -81,28 +123,35 @@ class CommitHandlers:
             return known
         graph = await self._planner.previews.graph(source_chain(self._writer.view, source)[-1])
         if not (commit := _expand(prefix, set(graph))):
-            return _Search("", {})
-        descendants = {}
+            return _Search("", frozenset(), {})
+        changed, descendants = frozenset[str](), {}
         if later := [one for one in current if one != commit and descends_from(graph, one, commit)]:
             parent = await self._read(source, graph[commit][0]) if graph[commit] else SourceSnapshot("")
             own = await self._read(source, commit)
-            descendants = {one: keeps_changes(parent, own, await self._read(source, one)) for one in later}
+            changed = differing_stacks(parent, own)
+            descendants = {one: inheritance_of(parent, own, await self._read(source, one)) for one in later}
         if len(self._searches) >= SEARCHES_KEPT:
             self._searches.clear()
-        return self._searches.setdefault((source, prefix, current), _Search(commit, descendants))
+        return self._searches.setdefault((source, prefix, current), _Search(commit, changed, descendants))
 
     async def _read(self, source: Source, commit: str) -> SourceSnapshot:
         return (await self._planner.previews.read(source, "", commit)).snapshot
 
-    def _result(self, source: Source, commit: str) -> CommitResultView:
-        return commit_result(self._writer.view, source, commit, self._writer.deadline_time())
+    def _result(self, source: Source, commit: str, focus: Focus) -> CommitResultView:
+        return commit_result(self._writer.view, source, commit, self._writer.deadline_time(), focus)
 
-    def _git_source(self, name: str) -> Source:
-        if (source := self._writer.view.sources.get(name)) is None:
-            raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
-        if source.kind is not SourceKind.GIT:
-            raise Refused("source.git.needed", f"source {name} is a directory, which has no commits", hint="omit --commit")
-        return source
+
+def find_source(view: View, name: str) -> Source:
+    if (source := view.sources.get(name)) is None:
+        raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
+    return source
+
+
+def focus_of(view: View, source: Source, named: Iterable[str], limit: StackLimit | None) -> Focus:
+    """Return the stacks that a request is about: the `named` ones, or else a limited user's part of a shared source."""
+    if limit is None or LimitedAccess(view, limit).owns_source(source.name):
+        return Focus(frozenset(named))
+    return Focus(frozenset(named) or frozenset(filter(limit.covers, stacks_of_source(view, source.name))), hides_others=True)
 
 
 def _expand(prefix: str, commits: set[str]) -> str:

@@ -1,23 +1,30 @@
-"""The state of a commit, read from the stored results. Commit statuses and `sync --commit` both report this.
+"""The state of a commit, read from the stacks that it changed. Commit statuses and `sync --commit` both report this.
 
 A message has no countdown, because it is posted to the forge whenever it changes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import NamedTuple
+
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import Instant
+from stackd.engine.outcome.members import judged_stacks
+from stackd.engine.outcome.revision_results import revision_result
 from stackd.engine.outcome.revisions import FAILURES
-from stackd.engine.outcome.service_outcomes import outcome_of
-from stackd.engine.state.canary import CanaryPhase
-from stackd.engine.state.model import Revision, Service, Source
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.deferred_changes import undeployed_stacks
+from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotion_of, revisions_of
+from stackd.engine.state.release_history import release_histories
+from stackd.engine.state.releases import Release
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import RevisionState, WaitReason
+from stackd.engine.state.values import RevisionState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.promotion import promotion_view
+from stackd.manager.views.revisions import evidence_view
+from stackd.manager.views.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result
 
 UNSUCCESSFUL = (CommitState.REFUSED, CommitState.FAILED, CommitState.ROLLED_BACK)
 
@@ -30,16 +37,61 @@ _NO_FAULT_OF_THE_COMMIT = (
     "source.suspended",
 )
 
-_Result = tuple[CommitState, str]
-_OVERTAKEN = CommitState.SUPERSEDED, "superseded by a newer commit"
+_WORST_FIRST = (
+    CommitState.ROLLED_BACK,
+    CommitState.FAILED,
+    CommitState.ROLLING,
+    CommitState.PAUSED,
+    CommitState.REFUSED,
+    CommitState.PENDING,
+    CommitState.BLOCKED,
+    CommitState.SUPERSEDED,
+    CommitState.CONVERGED,
+)
+
+_UNDEPLOYED = Finding(CommitState.PENDING, "waiting to be deployed")
 
 
-def commit_result(view: View, source: Source, commit: str, now: Instant) -> CommitResultView:
+class Focus(NamedTuple):
+    """The `stacks` to judge instead of those that a commit changed. With `hides_others`, no message quotes another stack.
+    Those in `removed` are meant to be absent.
+    """
+
+    stacks: frozenset[str] = frozenset()
+    hides_others: bool = False
+    removed: frozenset[str] = frozenset()
+
+
+_CHANGED_STACKS = Focus()
+
+
+def commit_result(view: View, source: Source, commit: str, now: Instant, focus: Focus = _CHANGED_STACKS) -> CommitResultView:
     """Return a commit's own state in a source. A commit that the source doesn't know counts as superseded."""
-    state, message = _result(view, source, commit, now)
-    if state is CommitState.PENDING and source.suspension is not None:
-        state, message = CommitState.BLOCKED, f"source {source.name} is suspended"
-    return CommitResultView(commit=commit, state=state, message=message)
+    judged = _Commit(view, source, commit, now, focus)
+    found = judged.result()
+    return CommitResultView(
+        commit=commit,
+        state=found.state,
+        message=found.message,
+        stacks=tuple(sorted(judged.stacks)),
+        services=found.services,
+        evidence=tuple(evidence_view(view, one) for one in found.evidence),
+    )
+
+
+def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
+    """Return the stacks that a commit changes compared with the source's commit before it, deployed or not, as far as known."""
+    own = [row for row in revisions_of(view, source.name) if row.label == commit and not (row.back_from or row.is_partial)]
+    status, upstream = view.source_statuses.get(source.name), view.sources.get(source.after)
+    deferred = next((one for one in (status.deferred if status else ()) if one.commit == commit), None)
+    if any(row.changed is None for row in own):
+        return set()
+    if not own and deferred is None and upstream is not None:
+        return {name.removesuffix(upstream.suffix) + source.suffix for name in changed_stacks(view, upstream, commit)}
+    deployed = {name for row in own for name in judged_stacks(view, row) or ()}
+    if deferred is None:
+        return deployed.union(*(row.left for row in own))
+    return deployed.union(deferred.stacks).difference(deferred.inherited)
 
 
 def source_chain(view: View, source: Source) -> list[Source]:
@@ -57,92 +109,191 @@ def current_commits(view: View, source: Source) -> tuple[str, ...]:
     return tuple(dict.fromkeys(commits))
 
 
-def _result(view: View, source: Source, commit: str, now: Instant) -> _Result:
-    history, status = revisions_of(view, source.name), view.source_statuses.get(source.name)
-    own = next((row for row in reversed(history) if row.label == commit), None)
-    polled = status if status is not None and status.seen == commit else None
-    if own is not None:
-        return _rolled_back(history, own) or _deployed(view, source, own, polled)
-    if polled is not None:
-        if polled.error and not polled.error_code.startswith(_NO_FAULT_OF_THE_COMMIT):
-            return CommitState.REFUSED, polled.error
-        return _held_back(source, polled) or (CommitState.PENDING, "waiting to be deployed")
-    if error := next((one.error for one in (status.passed if status else ()) if one.commit == commit), ""):
-        return CommitState.REFUSED, error
-    upstream = view.sources.get(source.after)
-    return _OVERTAKEN if upstream is None else _unpromoted(view, source, upstream, commit, now)
+def newest_commit(view: View, source: Source) -> str:
+    """Return the last commit that was seen on the branch from which a source gets its commits, or ""."""
+    status = view.source_statuses.get(source_chain(view, source)[-1].name)
+    return status.seen if status is not None else ""
 
 
-def _rolled_back(history: list[Revision], own: Revision) -> _Result | None:
-    """Return the result of a revision after which the source went back to a commit from before it."""
-    later = history[history.index(own) + 1 :]
-    newer = {row.label for row in later if not row.back_from}
-    back = next((row for row in later if row.back_from and row.label not in newer), None)
-    if back is None:
+def is_refusal(code: str) -> bool:
+    """Return True if a source's error is the fault of its commit, unlike a failed fetch."""
+    return not code.startswith(_NO_FAULT_OF_THE_COMMIT)
+
+
+def error_for_stacks(view: View, error: str, stacks: Iterable[str]) -> str:
+    """Return a source's error if it is in the file of one of `stacks`. Any other may quote what their user must not see."""
+    files = tuple(f"{row.owner.file}:" for row in map(view.stacks.get, stacks) if row is not None)
+    return error if error.startswith(files) else "the commit was refused; `stackd validate --git` or an admin can tell why"
+
+
+class _Commit:
+    """One commit in one source. `stacks` decide its state, or the whole source if there are none."""
+
+    def __init__(self, view: View, source: Source, commit: str, now: Instant, focus: Focus) -> None:
+        self._view, self._source, self._commit, self._now, self._focus = view, source, commit, now, focus
+        self._history = [row for row in revisions_of(view, source.name) if not row.is_partial]
+        self._status = view.source_statuses.get(source.name)
+        self._polled = self._status if self._status is not None and self._status.seen == commit else None
+        self.stacks = focus.stacks or frozenset(changed_stacks(view, source, commit))
+
+    def result(self) -> Finding:
+        own = [row for row in self._history if row.label == self._commit]
+        if not own:
+            found = self._undeployed()
+        elif self.stacks:
+            found = self._of_stacks(next((row for row in reversed(own) if not row.back_from), own[-1]))
+        else:
+            found = self._of_source(own[-1])
+        if found.state is CommitState.PENDING and self._source.suspension is not None:
+            return Finding(CommitState.BLOCKED, f"source {self._source.name} is suspended")
+        return found
+
+    def _of_source(self, own: Revision) -> Finding:
+        if rolled_back := self._rolled_back(own):
+            return rolled_back
+        if own.state is RevisionState.ROLLING:
+            return progress(self._view, own.stacks)
+        if own.state is not RevisionState.CONVERGED:
+            return Finding(CommitState(own.state.value), own.message, own.evidence)
+        held = [
+            stack_result(self._view, one, own, as_it_runs=False) for one in release_histories(self._view, own.held).values()
+        ]
+        return _worst([*held, self._deferred(own) or Finding(CommitState.CONVERGED, own.message)])
+
+    def _of_stacks(self, own: Revision) -> Finding:
+        """Combine the results of `stacks`, as the revision `own` has deployed them."""
+        deployed = self.stacks.intersection(own.stacks).difference(own.left, self._undeployed_stacks())
+        histories = release_histories(self._view, sorted(deployed))
+        found = {name: self._of_stack(name, history, own) for name, history in histories.items()}
+        rolling = [name for name, one in found.items() if one.state in (CommitState.ROLLING, CommitState.PAUSED)]
+        results = [progress(self._view, deployed)] if rolling else []
+        results += found.values()
+        if len(deployed) < len(self.stacks):
+            results.append(self._deferred(own) or self._of_absent(self.stacks - deployed, own))
+        return _worst(results)
+
+    def _of_stack(self, name: str, history: list[Release], own: Revision) -> Finding:
+        is_released = any(one.label == self._commit for one in history)
+        found = stack_result(self._view, history, own, as_it_runs=bool(self._focus.stacks) or not is_released)
+        if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):
+            cause = f": {found.message}" if found.state in UNSUCCESSFUL else ""
+            return Finding(CommitState.ROLLED_BACK, f"a rollback has removed {name}{cause}", found.evidence)
+        return found
+
+    def _of_absent(self, stacks: frozenset[str], own: Revision) -> Finding:
+        """Return the result of stacks that the commit lacks, which is a success only if it has removed them."""
+        if unknown := stacks - changed_stacks(self._view, self._source, self._commit) - {*own.left, *self._focus.removed}:
+            return Finding(CommitState.REFUSED, f'the commit has no stack "{min(unknown)}"')
+        restored = stacks & {name for row in self._later(own) if row.back_from for name in row.changed or ()}
+        return Finding(CommitState.ROLLED_BACK, f"a rollback has restored {min(restored)}") if restored else CONVERGED
+
+    def _later(self, own: Revision) -> list[Revision]:
+        return [row for row in revisions_of(self._view, self._source.name) if row.created_at > own.created_at]
+
+    def _rolled_back(self, own: Revision) -> Finding | None:
+        """Return the result of a revision after which the whole source went back to a commit from before it."""
+        later = self._history[self._history.index(own) + 1 :]
+        newer = {row.label for row in later if not row.back_from}
+        back = next((row for row in later if row.back_from and row.label not in newer), None)
+        if back is None:
+            return None
+        cause = f": {own.message}" if own.state in FAILURES else ""
+        return Finding(CommitState.ROLLED_BACK, f"rolled back to {back.label[:8]}{cause}", own.evidence)
+
+    def _concerns(self, stack: str) -> bool:
+        return not self.stacks or stack in self.stacks
+
+    def _undeployed_stacks(self) -> Iterable[str]:
+        return undeployed_stacks(self._polled) if self._polled is not None else ()
+
+    def _deferred(self, own: Revision) -> Finding | None:
+        """Return the state of the part of the commit that its revision has left out, if that concerns `stacks`."""
+        polled, is_left = self._polled, any(map(self._concerns, own.left))
+        if polled is None:
+            is_unreported = own is self._history[-1] and (self._status is None or self._status.at <= own.created_at)
+            return (_UNDEPLOYED if is_unreported else OVERTAKEN) if is_left else None
+        if (polled.error_code == STACKS_SKIPPED or (is_left and not polled.waits)) and (refused := self._refusal(polled)):
+            return refused
+        return self._held_back(polled) if is_left or polled.waits or polled.held_prune else None
+
+    def _undeployed(self) -> Finding:
+        """Return the state of a commit that has no revision."""
+        if (polled := self._polled) is not None:
+            if found := self._refusal(polled) or self._held_back(polled):
+                return found
+            revisions = revisions_of(self._view, self._source.name)
+            waits_for_others = self._focus.stacks and revisions and polled.waits  # so it changes none of these
+            return self._of_stacks(revisions[-1]) if waits_for_others else _UNDEPLOYED
+        if error := next(
+            (one.error for one in (self._status.passed if self._status else ()) if one.commit == self._commit), ""
+        ):
+            return self._refused(error)
+        upstream = self._view.sources.get(self._source.after)
+        return OVERTAKEN if upstream is None else self._unpromoted(upstream)
+
+    def _refusal(self, polled: SourceStatus) -> Finding | None:
+        if polled.error_code == STACKS_SKIPPED and self.stacks:
+            skipped = next((one for one in polled.skipped if one.stack in self.stacks), None)
+            return Finding(CommitState.REFUSED, f"skipped stack {skipped.stack}: {skipped.reason}") if skipped else None
+        return self._refused(polled.error) if polled.error and is_refusal(polled.error_code) else None
+
+    def _refused(self, error: str) -> Finding:
+        return Finding(
+            CommitState.REFUSED, error_for_stacks(self._view, error, self.stacks) if self._focus.hides_others else error
+        )
+
+    def _held_back(self, polled: SourceStatus) -> Finding | None:
+        """Return what the newest commit, or a part of it, waits for. An approval counts before the next poll has seen it."""
+        source = self._source
+        is_approved = source.approval is not None and source.approval.commit == polled.seen
+        if source.hold is not None and source.hold.commit == polled.seen:
+            return Finding(CommitState.BLOCKED, "the source is held after a rollback")
+        own = [one for one in polled.waits if self._concerns(one.stack) or not one.definition]
+        if waits := [one for one in own if not (is_approved and one.reason is WaitReason.APPROVAL)]:
+            state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
+            return Finding(state, "; ".join(dict.fromkeys(map(self._describe_wait, waits))))
+        if own:
+            return Finding(CommitState.PENDING, "approved")
+        if removed := list(filter(self._concerns, polled.held_prune)):
+            return Finding(CommitState.BLOCKED, f"the removal of {', '.join(removed)} is waiting for approval")
         return None
-    return CommitState.ROLLED_BACK, f"rolled back to {back.label[:8]}{f': {own.message}' if own.state in FAILURES else ''}"
+
+    def _describe_wait(self, wait: Wait) -> str:
+        if self._focus.hides_others and wait.stack and wait.stack not in self.stacks:
+            return "the commit is waiting for another stack"
+        return f"{wait.stack or 'the commit'} is waiting for {wait.awaited}"
+
+    def _unpromoted(self, upstream: Source) -> Finding:
+        promotion = promotion_of(self._view, self._source, self._now)
+        if promotion.commit == self._commit:
+            return Finding(CommitState.PENDING, f"has passed {upstream.name}")
+        if found := self._on_upstream(upstream):
+            return found
+        trial = promotion_view(self._view, self._source, self._now)
+        if trial is None or promotion.pending is None or trial.commit != self._commit:
+            return OVERTAKEN
+        if trial.until:
+            return Finding(CommitState.PENDING, f"waiting for {upstream.name} to stay healthy until {trial.until}")
+        if (cause := revision_result(self._view, promotion.pending, None).cause) is not None:  # every stack must pass
+            why = "another stack has failed there" if self._focus.hides_others else cause.message
+            return Finding(CommitState.FAILED, f"not promoted from {upstream.name}: {why}")
+        return Finding(CommitState.PENDING, f"waiting for {upstream.name}" if self._focus.hides_others else trial.message)
+
+    def _on_upstream(self, upstream: Source) -> Finding | None:
+        """Return what keeps the commit in the source before this one, unless it has converged or was superseded there."""
+        names = (name.removesuffix(self._source.suffix) + upstream.suffix for name in self._focus.stacks)
+        twins = frozenset(row.name for row in map(self._view.stacks.get, names) if row and row.owner.source == upstream.name)
+        there = _Commit(self._view, upstream, self._commit, self._now, self._focus._replace(stacks=twins)).result()
+        if there.state in (CommitState.CONVERGED, CommitState.SUPERSEDED):
+            return None
+        if self._focus.hides_others and not twins:
+            there = Finding(there.state, there.state.replace("_", " "))
+        if there.state in UNSUCCESSFUL:
+            return there._replace(message=f"not promoted from {upstream.name}: {there.message}")
+        state = CommitState.BLOCKED if there.state in (CommitState.BLOCKED, CommitState.PAUSED) else CommitState.PENDING
+        return there._replace(state=state, message=f"waiting for {upstream.name}: {there.message}")
 
 
-def _deployed(view: View, source: Source, own: Revision, polled: SourceStatus | None) -> _Result:
-    if own.state in (*FAILURES, RevisionState.SUPERSEDED):
-        return CommitState(own.state.value), own.message
-    if own.state is not RevisionState.CONVERGED:
-        return _progress(view, own)
-    if polled is None:
-        return _OVERTAKEN if own.left else (CommitState.CONVERGED, own.message)
-    if polled.error_code == STACKS_SKIPPED or (own.left and polled.error and not polled.waits):
-        return CommitState.REFUSED, polled.error
-    is_partial = own.left or polled.waits or polled.held_prune
-    return (_held_back(source, polled) if is_partial else None) or (CommitState.CONVERGED, own.message)
-
-
-def _held_back(source: Source, polled: SourceStatus) -> _Result | None:
-    """Return what the newest commit, or a part of it, waits for. An approval counts before the next poll has seen it."""
-    is_approved = source.approval is not None and source.approval.commit == polled.seen
-    if source.hold is not None and source.hold.commit == polled.seen:
-        return CommitState.BLOCKED, "the source is held after a rollback"
-    if waits := [one for one in polled.waits if not (is_approved and one.reason is WaitReason.APPROVAL)]:
-        state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
-        return state, "; ".join(f"{one.stack or 'the commit'} is waiting for {one.awaited}" for one in waits)
-    if polled.waits:
-        return CommitState.PENDING, "approved"
-    if polled.held_prune:
-        return CommitState.BLOCKED, f"the removal of {', '.join(polled.held_prune)} is waiting for approval"
-    return None
-
-
-def _unpromoted(view: View, source: Source, upstream: Source, commit: str, now: Instant) -> _Result:
-    if promotion_of(view, source, now).commit == commit:
-        return CommitState.PENDING, f"has passed {upstream.name}"
-    there = commit_result(view, upstream, commit, now)
-    if there.state in UNSUCCESSFUL:
-        return there.state, f"not promoted from {upstream.name}: {there.message}"
-    if there.state not in (CommitState.CONVERGED, CommitState.SUPERSEDED):
-        needs_person = there.state in (CommitState.BLOCKED, CommitState.PAUSED)
-        return CommitState.BLOCKED if needs_person else CommitState.PENDING, f"waiting for {upstream.name}: {there.message}"
-    trial = promotion_view(view, source, now)
-    if trial is None or trial.commit != commit:
-        return _OVERTAKEN
-    return (
-        CommitState.PENDING,
-        f"waiting for {upstream.name} to stay healthy until {trial.until}" if trial.until else trial.message,
-    )
-
-
-def _progress(view: View, revision: Revision) -> _Result:
-    services = [one for stack in revision.stacks for one in view.services_of_stack(stack) if not (one.removing or one.one_off)]
-    states = {one.id: outcome_of(view, one).state for one in services}
-    unfinished = [one for one in services if states[one.id] is not OutcomeState.CONVERGED]
-    active = sorted(_activity(view, one, states[one.id]) for one in unfinished if states[one.id] is not OutcomeState.WAITING)
-    is_paused = OutcomeState.PAUSED in states.values() and OutcomeState.ROLLING not in states.values()
-    summary = f"{len(services) - len(unfinished)} of {len(services)} services converged"
-    return CommitState.PAUSED if is_paused else CommitState.ROLLING, "; ".join((summary, *active[:3]))
-
-
-def _activity(view: View, service: Service, state: OutcomeState) -> str:
-    if service.stop is not None:
-        return f"{service.name} is stopped until `stackd start {service.name}`"
-    canary = rollout.canary if (rollout := view.rollouts.get(service.id)) is not None else None
-    if canary is not None and canary.has_tasks:
-        return f"canary of {service.name} is {'waiting for a decision' if canary.phase is CanaryPhase.WAITING else 'running'}"
-    return f"{'deploying' if state is OutcomeState.ROLLING else f'{state}:'} {service.name}"
+def _worst(findings: Iterable[Finding]) -> Finding:
+    """Return the finding that decides. Of several stacks that were reverted together, it is the one that had failed."""
+    return min(findings, key=lambda one: (_WORST_FIRST.index(one.state), not one.evidence))

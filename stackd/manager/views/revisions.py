@@ -108,11 +108,11 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         left=revision.left,
         changed=revision.changed,
         phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),
-        evidence=tuple(_evidence_view(view, one) for one in revision.evidence),
+        evidence=tuple(evidence_view(view, one) for one in revision.evidence),
     )
 
 
-def _evidence_view(view: View, one: FailureEvidence) -> EvidenceView:
+def evidence_view(view: View, one: FailureEvidence) -> EvidenceView:
     return EvidenceView(
         task=one.task,
         node=node_name(view, one.node) if one.node else "",

@@ -54,7 +54,7 @@ from stackd.cli.render.problems import problem_lines
 from stackd.cli.stack_files import StackFile, read_stacks
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
-from stackd.cli.wait.urls import fetch_urls, url_lines
+from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.key_positions import key_positions
 
@@ -276,10 +276,8 @@ def _print_warnings(daemon: Daemon, invocation: Invocation, stacks: Set[str], ur
     """
     with contextlib.suppress(StackdError):
         status = daemon.call(STATUS, Empty())
-        concerned = stacks if all(one.served for one in urls) else {*stacks, ""}  # such as a missing entry node
-        for problem in status.problems or ():
-            if problem.kind in ("port", "name", "out-of-memory") and problem.stack in concerned:
-                click.echo(problem_lines(problem, invocation.now()), err=True)
+        for problem in deployment_warnings(status, stacks, urls):
+            click.echo(problem_lines(problem, invocation.now()), err=True)
         if status.held_back:
             click.echo(f"Removal held back: {', '.join(status.held_back)}; run `stackd status` for details.", err=True)
 

@@ -34,6 +34,7 @@ from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.declared_entries import declaration, managing_source
+from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
@@ -342,6 +343,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
     source = draft.sources.get(given.name)
     if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
         draft.put(msgspec.structs.replace(source, moved=False))  # all its stacks exist at the new location or were pruned
+    status = msgspec.structs.replace(status, deferred=deferred_changes(before, status))
     if downgrade(status, draft.level) == before:
         return Applied(changed=source != draft.sources.get(given.name))
     draft.put(msgspec.structs.replace(status, at=draft.now))

@@ -359,15 +359,16 @@ def test_image_pushed_by_a_restricted_user_is_never_used_by_another_stack() -> N
     in_scene(scenario)
 
 
-def test_restricted_user_may_sync_a_git_source_that_has_only_that_users_stacks() -> None:
+def test_restricted_user_may_sync_a_git_source_that_has_one_of_that_users_stacks() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.deploy_from_source(a_stack("shop-pr-1"), source="own")
         await scene.live.deploy_from_source(a_stack("shop-pr-2"), a_stack("wiki"), source="mixed")
-        requests = [control.SyncRequest(source=name) for name in ("own", "mixed", "")]
+        await scene.live.deploy_from_source(a_stack("mail"), source="other")
+        requests = [control.SyncRequest(source=name) for name in ("own", "mixed", "other", "")]
         requests.append(control.SyncRequest(source="own", adopt=True))
-        assert [await scene.code(control.SYNC, one) == DENIED for one in requests] == [False, True, True, True]
-        asked = [CommitResultRequest(source=name, commit="abcdef0") for name in ("own", "mixed")]
-        assert [await scene.code(COMMIT_RESULT, one) == DENIED for one in asked] == [False, True]
+        assert [await scene.code(control.SYNC, one) == DENIED for one in requests] == [False, False, True, True, True]
+        asked = [CommitResultRequest(source=name, commit="abcdef0") for name in ("own", "mixed", "other")]
+        assert [await scene.code(COMMIT_RESULT, one) == DENIED for one in asked] == [False, False, True]
 
     in_scene(scenario)
 

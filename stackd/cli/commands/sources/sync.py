@@ -1,0 +1,211 @@
+"""`stackd sync`: poll sources now, and wait for all of a source, for a commit or for some stacks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+import click
+import msgspec
+
+from stackd.api.control.commits import SYNC_STACKS, CommitResultRequest, SyncStacksRequest
+from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import ProblemView, SourceView, StatusView
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import Duration
+from stackd.cli.commands.sources.status import format_status
+from stackd.cli.commands.sources.undo_drift import undo_drift
+from stackd.cli.core.confirm import yes_option
+from stackd.cli.core.errors import RolloutError
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, timeout_option
+from stackd.cli.render.formats import document
+from stackd.cli.render.humanize import count
+from stackd.cli.render.problems import format_problems
+from stackd.cli.targets import Resolver, hint_with, source_of
+from stackd.cli.wait.commit import CommitWait, sync_chain
+from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.sources import selected_sources, wait_for_sources
+from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
+
+_REVISION = 12
+
+
+@click.command(
+    epilog=example(
+        "stackd sync",
+        "stackd sync main --wait",
+        "stackd sync main --wait --commit 3f2a91c0",
+        "stackd sync main --wait --stack shop",
+        "stackd sync --approve-prune",
+    )
+)
+@click.argument("source", default="")
+@click.option("--approve-prune", is_flag=True, help="Approve the stack removals that are waiting for confirmation.")
+@click.option("--adopt", is_flag=True, help="Take over stacks that were deployed manually or by another git source.")
+@click.option(
+    "--abandon-volume",
+    "abandoned",
+    multiple=True,
+    metavar="VOLUME",
+    help="Deploy a commit even though its services get an empty volume in place of this one. The volume is not deleted.",
+)
+@click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
+@click.option("--commit", metavar="SHA", help="With --wait, report the result of this commit instead of the newest one.")
+@click.option(
+    "--stack", "stacks", multiple=True, metavar="STACK", help="With --wait, repair and await only this stack. Can be repeated."
+)
+@yes_option
+@timeout_option
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def sync(
+    invocation: Invocation,
+    source: str,
+    approve_prune: bool,
+    adopt: bool,
+    abandoned: tuple[str, ...],
+    wait: bool,
+    commit: str | None,
+    stacks: tuple[str, ...],
+    yes: bool,
+    timeout: Duration,
+) -> None:
+    """Sync sources now instead of at the next poll.
+
+    SOURCE is a name from `stackd status`. Without it, all sources are synced.
+
+    If an admin names the source of the cluster file, and neither waits nor approves anything, the changes by hand to what that
+    file declares are listed and undone.
+
+    With --commit, only the stacks that the commit changed count, and the command also waits for a promotion. A commit that was
+    skipped or superseded succeeds only if a later one that still has its changes converges. A user who is limited to some
+    stacks waits only for those.
+    """
+    if adopt and not source:
+        raise click.UsageError("--adopt requires a source name")
+    if (stacks or commit is not None) and not (wait and source):
+        raise click.UsageError(f"{'--stack' if stacks else '--commit'} requires --wait and a source name")
+    if stacks and (approve_prune or adopt or abandoned):
+        raise click.UsageError("--stack cannot be combined with --approve-prune, --adopt or --abandon-volume")
+    if commit is not None and not re.fullmatch("[0-9a-fA-F]{7,64}", commit):
+        raise click.UsageError('--commit needs at least 7 digits of a commit ID, such as "$(git rev-parse HEAD)"')
+    request = SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
+    with invocation.daemon() as daemon, _suggesting_source(daemon, source):
+        if stacks or commit:
+            if stacks:
+                daemon.call(SYNC_STACKS, SyncStacksRequest(source=source, stacks=stacks))
+            else:
+                sync_chain(daemon, request)
+            awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
+            _wait_for_commit(daemon, invocation, awaited, timeout)
+        elif wait:
+            _sync_and_wait(daemon, invocation, request, timeout)
+        else:
+            _sync(daemon, invocation, request, yes=yes)
+
+
+@contextmanager
+def _suggesting_source(daemon: Daemon, name: str) -> Iterator[None]:
+    """Add a hint to the error for an unknown source if a stack or service has its name."""
+    try:
+        yield
+    except StackdError as error:
+        if error.code == "source.not_found" and (target := Resolver(daemon).find(name)) is not None:
+            owner = source_of(daemon, target)
+            error.hint = hint_with(name, [owner]) if owner else f"{target.stack} has no source; run `stackd apply -f FILE`"
+        raise
+
+
+def _sync(daemon: Daemon, invocation: Invocation, request: SyncRequest, *, yes: bool) -> None:
+    found = daemon.call(SYNC, request)
+    if request.source and request == SyncRequest(source=request.source):
+        found = undo_drift(daemon, invocation, request.source, found, yes=yes)
+    click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+    for one in selected_sources(found, request.source):
+        _check_synced(one)
+
+
+def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest, timeout: Duration) -> None:
+    earlier = daemon.call(SERVICES, ListRequest()).items
+    synced = {one.name: one.seen for one in daemon.call(SYNC, request).sources}
+    if request.source and request.source not in synced:  # the user is limited to some of its stacks
+        _wait_for_commit(daemon, invocation, CommitResultRequest(source=request.source, commit=""), timeout)
+        return
+    wait_for_sources(daemon, invocation, request.source, earlier, timeout)
+    found = daemon.call(STATUS, Empty())
+    sources = selected_sources(found, request.source)
+    stacks = {one.name for one in found.stacks if one.source and request.source in ("", one.source)}
+    urls = fetch_urls(daemon, sorted(stacks))
+    if invocation.as_json:
+        click.echo(document("Status", msgspec.structs.asdict(found) | {"urls": urls}))
+    else:
+        names = {one.name for one in sources if not one.error}
+        others = deployment_warnings(found, stacks, urls)
+        _print_problems(
+            invocation, [one for one in found.problems or () if one.stack in stacks or one.source in names or one in others]
+        )
+    for one in sources:
+        _check_synced(one)
+        _check_deployed(one, is_newer=one.seen != synced.get(one.name))
+    if not invocation.as_json:
+        lines = [_describe_source(one) for one in sources] or ["There is no source to wait for."]
+        click.echo("\n".join((*lines, *(("", "URLs:", *url_lines(urls)) if urls else ()))))
+
+
+def _describe_source(source: SourceView) -> str:
+    if not source.label:
+        return f"Nothing is deployed from {source.name}."
+    return f"Converged on {source.name}: {source.label[:_REVISION]}: {count(len(source.stacks), 'stack')}."
+
+
+def _check_synced(source: SourceView) -> None:
+    if source.error:
+        raise StackdError(source.error_code or "source.error", f"source {source.name}: {source.error}")
+
+
+def _check_deployed(source: SourceView, *, is_newer: bool) -> None:
+    """Raise Refused if part of a source waits. The late image of a commit that `is_newer` than the sync doesn't count."""
+    if source.awaits or any(not (is_newer and one.image) for one in source.waits):
+        what = ", ".join(one.stack for one in source.waits if one.stack) or source.awaits[:_REVISION]
+        hint = f"run `stackd source inspect {source.name}` for the reason, or `stackd approve {source.name}` to deploy it"
+        raise Refused("source.waits", f"source {source.name}: {what} is waiting to be deployed", hint=hint)
+    if source.promotion is not None:
+        hint = "run `stackd status` later to see whether the commit has been deployed"
+        raise Refused("source.waits", f"source {source.name} {source.promotion.message}", hint=hint)
+
+
+def _wait_for_commit(daemon: Daemon, invocation: Invocation, request: CommitResultRequest, timeout: Duration) -> None:
+    waiting = CommitWait(daemon, request)
+    try:
+        waiting.run(create_display(invocation), timeout)
+    except RolloutError:
+        with suppress(Unavailable):
+            _name_failing_stacks(daemon.call(STATUS, Empty()), request.source, waiting.result.stacks)
+        raise
+    found, result = daemon.call(STATUS, Empty()), waiting.result
+    _name_failing_stacks(found, request.source, result.stacks)
+    of_source = {one.name for one in found.stacks if one.source == request.source}
+    stacks = of_source.intersection(result.stacks or of_source)
+    urls = fetch_urls(daemon, sorted(of_source if invocation.as_json else stacks))
+    lookups = [one for one in found.problems or () if one.kind == "image" and one.stack in stacks]
+    _print_problems(invocation, [*lookups, *deployment_warnings(found, stacks, urls)])
+    if invocation.as_json:
+        click.echo(document("Status", msgspec.structs.asdict(found) | {"urls": urls, "commit": result}))
+    else:
+        click.echo("\n".join((f"Converged on {request.source}: {waiting.describe()}.", *url_lines(urls))))
+
+
+def _name_failing_stacks(status: StatusView, source: str, judged: Sequence[str] | None) -> None:
+    """Warn of the source's failing stacks that the result didn't cover."""
+    others = (one for one in status.stacks if one.source == source and judged and one.name not in judged)
+    if failing := [one.name for one in others if one.health in ("failed", "degraded")]:
+        click.echo(f"warning: other stacks of {source} are failing: {', '.join(failing)}; run `stackd status`", err=True)
+
+
+def _print_problems(invocation: Invocation, problems: Sequence[ProblemView]) -> None:
+    for block in format_problems(problems, invocation.now()):
+        click.echo(block, err=True)

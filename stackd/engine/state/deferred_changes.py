@@ -1,0 +1,40 @@
+"""Tells which commit brought each change that a source has not deployed, so that later commits aren't judged by it. No I/O."""
+
+from __future__ import annotations
+
+from stackd.engine.state.status import DeferredChanges, SourceStatus
+from stackd.engine.state.view import View
+
+COMMITS_KEPT = 10
+"""Number of commits whose deferred changes are remembered. An older one counts all stacks that it left out as its own."""
+
+
+def undeployed_stacks(status: SourceStatus) -> dict[str, str]:
+    """Return the stacks that wait or were skipped, each with a text that changes when the stack does ("" if unknown)."""
+    return {
+        **dict.fromkeys(status.held_prune, "removed"),
+        **{one.stack: one.definition for one in status.waits if one.stack},
+        **{one.stack: one.reason for one in status.skipped if one.stack},
+    }
+
+
+def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple[DeferredChanges, ...]:
+    """Return the value of `SourceStatus.deferred` after the poll that resulted in `status`."""
+    known = {one.commit: one for one in (before.deferred if before is not None else ())}
+    earlier, present = undeployed_stacks(before) if before is not None else {}, undeployed_stacks(status)
+    if present:
+        entry = known.pop(status.seen, DeferredChanges(commit=status.seen))
+        is_new_commit = before is None or before.seen != status.seen
+        same = {name for name, content in present.items() if content and earlier.get(name) == content}
+        inherited = same - set(entry.stacks) if is_new_commit else set(entry.inherited)
+        own = {*entry.stacks, *present} - inherited
+        known[status.seen] = DeferredChanges(commit=status.seen, stacks=tuple(sorted(own)), inherited=tuple(sorted(inherited)))
+    return tuple(known.values())[-COMMITS_KEPT:]
+
+
+def stacks_of_source(view: View, name: str) -> set[str]:
+    """Return the stacks that a source has deployed, and those that it has yet to deploy."""
+    source, status = view.sources.get(name), view.source_statuses.get(name)
+    deployed = {row.name for row in view.stacks.values() if name and row.owner.source == name}
+    held = (one.stack for one in (source.held_stacks if source is not None else ()))
+    return deployed.union(held, undeployed_stacks(status) if status is not None else ())

@@ -1,0 +1,100 @@
+"""What has become of the definition that a commit gave to one stack, read from that stack's releases alone. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from stackd.api.control.commits import CommitState
+from stackd.engine.outcome.revision_results import release_result
+from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.state.canary import CanaryPhase
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.releases import Release
+from stackd.engine.state.values import FailureEvidence, RevisionState
+from stackd.engine.state.view import View
+
+
+class Finding(NamedTuple):
+    """The state of a commit, or of its part in one stack. `services` are those that haven't converged."""
+
+    state: CommitState
+    message: str
+    evidence: tuple[FailureEvidence, ...] = ()
+    services: tuple[str, ...] = ()
+
+
+CONVERGED = Finding(CommitState.CONVERGED, "all services have converged")
+OVERTAKEN = Finding(CommitState.SUPERSEDED, "superseded by a newer commit")
+
+
+def stack_result(view: View, history: Sequence[Release], revision: Revision, *, as_it_runs: bool) -> Finding:
+    """Return the result of the release that a revision's commit asks for. With `as_it_runs`, a release that is still the
+    current one must work now, and not only have worked once.
+    """
+    wanted, rollback = _trace(history, revision)
+    if wanted is None:
+        return OVERTAKEN
+    state, cause = wanted.state, wanted.cause
+    if rollback is not None:
+        message = f"{wanted.stack} was rolled back to {rollback.label[:8]}{f': {cause.message}' if cause else ''}"
+        return Finding(CommitState.ROLLED_BACK, message, _evidence(view, wanted))
+    if as_it_runs and not wanted.replaced_at and state is not RevisionState.ROLLED_BACK:
+        present = release_result(view, wanted)
+        state, cause = present.state, present.cause
+    if state is RevisionState.CONVERGED:
+        return CONVERGED
+    if state is RevisionState.SUPERSEDED:
+        return OVERTAKEN if wanted.replaced_at else Finding(CommitState.SUPERSEDED, f"{wanted.stack} was changed by hand")
+    if state is RevisionState.ROLLING:
+        return progress(view, (wanted.stack,))
+    failing = (cause.service,) if cause is not None and not wanted.replaced_at else ()
+    message = cause.message if cause is not None else f"{wanted.stack} did not converge"
+    return Finding(CommitState(state.value), message, _evidence(view, wanted), failing)
+
+
+def _trace(history: Sequence[Release], revision: Revision) -> tuple[Release | None, Release | None]:
+    """Return the latest attempt at the release that a revision's commit asks for, and the rollback that has undone it."""
+    before = [one for one in history if one.created_at <= revision.created_at]
+    if before and before[-1].stack in revision.held:
+        before = [one for one in before if not one.restores]
+    if not before:
+        return None, None
+    wanted, rollback = before[-1], None
+    origin = wanted.restores or wanted.number
+    for later in history[history.index(wanted) + 1 :]:
+        if (later.manifest, later.label) == (wanted.manifest, wanted.label):
+            wanted, rollback = wanted if wanted.has_worked and later.replaced_at else later, None
+        elif 0 < later.restores < origin:
+            rollback = rollback or later
+    return wanted, rollback
+
+
+def _evidence(view: View, release: Release) -> tuple[FailureEvidence, ...]:
+    revision, manifest = view.revisions.get(release.revision), view.manifests.get(release.manifest)
+    if revision is None or manifest is None:
+        return ()
+    prefixes = tuple(f"{release.stack}_{one.name}." for one in manifest.stack.services)
+    return tuple(one for one in revision.evidence if one.task.startswith(prefixes))
+
+
+def progress(view: View, stacks: Iterable[str]) -> Finding:
+    """Describe stacks that are still being deployed."""
+    services = [one for stack in stacks for one in view.services_of_stack(stack) if not (one.removing or one.one_off)]
+    states = {one.id: outcome_of(view, one).state for one in services}
+    unfinished = [one for one in services if states[one.id] is not OutcomeState.CONVERGED]
+    active = sorted(_activity(view, one, states[one.id]) for one in unfinished if states[one.id] is not OutcomeState.WAITING)
+    is_paused = OutcomeState.PAUSED in states.values() and OutcomeState.ROLLING not in states.values()
+    summary = f"{len(services) - len(unfinished)} of {len(services)} services converged"
+    state = CommitState.PAUSED if is_paused else CommitState.ROLLING
+    return Finding(state, "; ".join((summary, *active[:3])), services=tuple(one.name for one in unfinished))
+
+
+def _activity(view: View, service: Service, state: OutcomeState) -> str:
+    if service.stop is not None:
+        return f"{service.name} is stopped until `stackd start {service.name}`"
+    canary = rollout.canary if (rollout := view.rollouts.get(service.id)) is not None else None
+    if canary is not None and canary.has_tasks:
+        return f"canary of {service.name} is {'waiting for a decision' if canary.phase is CanaryPhase.WAITING else 'running'}"
+    return f"{'deploying' if state is OutcomeState.ROLLING else f'{state}:'} {service.name}"

@@ -1,0 +1,205 @@
+"""What `stackd sync --wait` tells the owner of one stack, whatever the other stacks of the repository do."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.engine.admit.inputs import PutUser
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.gitops.runner import SourceRunner
+from stackd.manager.auth.authorization import Authorizer
+from stackd.manager.notify.pending import statuses_due
+from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.deployer import SourceDeployer
+from stackd.simulation.loop import VirtualClock
+from tests.explore import virtual_cli
+from tests.explore.world import Command
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import ANN, at_once, play
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.unit.manager.auth.test_stack_limits import CI
+
+
+class Team:
+    """Runs commands against the source `main`, which has `shop` and `blog`. The user CI is limited to `shop`."""
+
+    async def start(self, manager, settings, options):
+        self.manager, self.source = manager, await PlannedSource(manager).add(**options)
+        runner = SourceRunner(
+            "main", self.source, SourceDeployer(manager.writer, manager.key, off_loop=at_once), VirtualClock()
+        )
+        manager.sources.sync_now = lambda _name, insist, **_: runner.sync_now(force=insist)
+        handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}
+        self.calls = RpcRouter(handlers, access=Authorizer(lambda: manager.view))
+        await manager.writer.execute(PutUser(name="ci", role=CI.role, limit=CI.limit, principal=ANN.principal))
+        await self.push(shop=app(), blog=app())
+        if settings:
+            await self.push(**{".stackd": settings})
+        return self
+
+    async def commit(self, **stacks):
+        self.source.commit({f"{name}.yaml": text for name, text in stacks.items()} | {"log": str(len(self.source.commits))})
+        return (await self.source.snapshot()).label
+
+    async def push(self, **stacks):
+        commit = await self.commit(**stacks)
+        await self.run("sync main")
+        await asyncio.sleep(60)
+        return commit
+
+    async def run(self, line, code=None, user=ANN):
+        command = Command(line.split())
+        client = SimpleNamespace(
+            call=lambda *given: self.calls.call(*given, user), stream=lambda *given: self.calls.stream(*given, user)
+        )
+        await asyncio.wait_for(virtual_cli.run_command(command, client), 900)
+        assert code in (None, command.exit_code), command.output
+        return command.output
+
+    async def wait(self, commit, code, more="", user=ANN):
+        return await self.run(f"sync main --wait --commit {commit} {more}", code, user)
+
+
+@pytest.fixture
+def tell(monkeypatch):
+    for name, value in virtual_cli.REPLACEMENTS.items():
+        monkeypatch.setattr(name, value)
+
+    def tell(story, settings="", **options):
+        async def main(manager):
+            await story(await Team().start(manager, settings, options))
+
+        play(main, FaultyNode())
+
+    return tell
+
+
+def test_commit_succeeds_beside_a_failing_stack_which_the_whole_source_still_reports(tell):
+    async def story(team):
+        await team.push(blog=app("bad"))
+        ours = await team.commit(shop=app("app:2"))
+        assert "other stacks of main are failing: blog" in await team.wait(ours, 0)
+        view = team.manager.view
+        assert latest_revision(view, "main").state == "converged"
+        assert [one.outcome.name for one, _ in statuses_due(view, view.sources.get("main"), (), view.now)] == ["DONE"]
+        await team.wait(ours, 5, "--stack blog")
+        await team.run("sync main --wait", 5)
+        readme = await team.commit()
+        await team.wait(readme, 5)
+        await team.wait(readme, 0, "--stack shop")
+        assert 'no stack "shpo"' in await team.wait(readme, 1, "--stack shpo")
+
+    tell(story)
+
+
+@pytest.mark.parametrize("user", [ANN, CI], ids=["admin", "limited"])
+@pytest.mark.parametrize("option", ["", "--commit {}", "--stack shop"])
+@pytest.mark.parametrize("reverts", [False, True])
+def test_every_wait_prints_the_log_of_a_failure_once(tell, user, option, reverts):
+    async def story(team):
+        line = f"sync main --wait {option.format(await team.commit(shop=app('bad')))}"
+        for _attempt in range(2):
+            output = await team.run(line, 6 if reverts else 5, user)
+            assert output.count("no such table") == 1, output
+
+    tell(story, reverts=reverts)
+
+
+def test_stopped_stack_fails_only_its_own_commit(tell):
+    async def story(team):
+        await team.run("stop blog", 0)
+        assert "stackd start" in await team.wait(await team.commit(blog=app("app:2")), 5)
+        await team.commit(shop=app("app:2"))
+        assert "Cluster" not in await team.run("sync main --wait", 0)
+        await team.wait(await team.commit(), 0)
+
+    tell(story)
+
+
+def test_limited_user_neither_awaits_nor_sees_nor_repairs_other_stacks(tell):
+    async def story(team):
+        both = await team.commit(shop=app("app:2"), blog=app("bad"))
+        assert "blog" not in await team.wait(both, 0, "-o json", CI)
+        await team.wait(both, 5)
+        await team.run("service scale shop_web=2 blog_web=2 --override --detach", 0)
+        await team.run("sync main --wait", 0, CI)
+        assert [team.manager.service(name).settings.replicas for name in ("shop_web", "blog_web")] == [1, 2]
+        await team.wait(both, 3, "--stack blog", CI)
+        assert "blog" not in await team.wait(await team.commit(blog="services: ["), 1, user=CI)
+        assert "shop.yaml" in await team.wait(await team.commit(blog=app(), shop="services: ["), 1, user=CI)
+
+    tell(story)
+
+
+@pytest.mark.parametrize(
+    ("settings", "versions", "code"),
+    [
+        ("on_error: skip-stack", ("services: [", app(more="imgae: x")), 1),
+        ("stacks: {blog: {approval: manual}}", (app("app:2"), app("app:3")), 3),
+    ],
+)
+def test_undeployed_stack_counts_only_for_the_commits_that_changed_it(tell, settings, versions, code):
+    async def story(team):
+        theirs = await team.commit(blog=versions[0])
+        await team.wait(theirs, code)
+        await team.wait(theirs, 0, "--stack shop")
+        ours = await team.commit(shop=app("app:2"))
+        await team.wait(ours, 0)
+        await team.wait(await team.commit(shop=app("app:3"), blog=versions[1]), code)
+        await team.wait(ours, 0)
+
+    tell(story, settings)
+
+
+def test_skipped_commit_is_judged_by_its_own_stacks_in_the_descendant(tell):
+    async def story(team):
+        ours = await team.commit(shop=app("app:2"))
+        await team.commit(blog=app("bad"))
+        assert "as part of" in await team.wait(ours, 0)
+
+    tell(story)
+
+
+def test_failed_commit_recovers_after_a_commit_for_another_stack(tell):
+    async def story(team):
+        ours = await team.push(shop=app("bad"))
+        await team.push(blog=app("app:2"))
+        team.manager.broken.clear()
+        await team.run("restart shop", 0)
+        await team.wait(ours, 0)
+        assert {one.state for one in team.manager.view.revisions.values()} == {"converged"}
+
+    tell(story)
+
+
+def test_rollback_that_holds_is_no_success_until_it_is_retried(tell):
+    async def story(team):
+        ours = await team.push(shop=app("app:2"))
+        theirs = await team.push(blog=app("app:2"))
+        await team.run("rollback shop --yes", 0)
+        later, readme = await team.push(blog=app("app:3")), await team.push()
+        for commit, code in ((ours, 6), (theirs, 0), (later, 0), (readme, 6)):
+            await team.wait(commit, code)
+        await team.wait(later, 6, "--stack shop")
+        await team.run("sync main --wait", 6, CI)
+        assert "stackd rollback shop --to 2" in await team.run("sync main --wait", 0)
+        await team.run("rollback shop --to 2 --yes", 0)
+        for commit in (ours, readme):
+            await team.wait(commit, 0, user=CI)
+
+    tell(story)
+
+
+def test_revert_of_a_new_stack_concerns_only_its_commit_and_a_removal_succeeds(tell):
+    async def story(team):
+        ours = await team.push(shop=app("app:2"))
+        await team.wait(await team.commit(wiki=app("bad")), 6)
+        await team.wait(ours, 0)
+        await team.wait(await team.commit(shop=app("app:3")), 0)
+        await team.wait(await team.commit(wiki=None, blog=None), 0)
+
+    tell(story, reverts=True)
