@@ -8,18 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import Instant
 from stackd.engine.outcome.members import judged_stacks
-from stackd.engine.outcome.revision_results import revision_result
 from stackd.engine.outcome.revisions import FAILURES
-from stackd.engine.state.deferred_changes import undeployed_stacks
+from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotion_of, revisions_of
 from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.releases import Release
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import RevisionState, Wait, WaitReason
+from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.promotion import promotion_view
@@ -90,7 +91,7 @@ def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
         return {name.removesuffix(upstream.suffix) + source.suffix for name in changed_stacks(view, upstream, commit)}
     deployed = {name for row in own for name in judged_stacks(view, row) or ()}
     if deferred is None:
-        return deployed.union(*(row.left for row in own))
+        return deployed.union(*(row.left for row in own if not row.is_hotfix))
     return deployed.union(deferred.stacks).difference(deferred.inherited)
 
 
@@ -223,7 +224,7 @@ class _Commit:
                 return found
             revisions = revisions_of(self._view, self._source.name)
             waits_for_others = self._focus.stacks and revisions and polled.waits  # so it changes none of these
-            return self._of_stacks(revisions[-1]) if waits_for_others else _UNDEPLOYED
+            return self._of_stacks(replace(revisions[-1], left=())) if waits_for_others else _UNDEPLOYED
         if error := next(
             (one.error for one in (self._status.passed if self._status else ()) if one.commit == self._commit), ""
         ):
@@ -249,6 +250,8 @@ class _Commit:
         if source.hold is not None and source.hold.commit == polled.seen:
             return Finding(CommitState.BLOCKED, "the source is held after a rollback")
         own = [one for one in polled.waits if self._concerns(one.stack) or not one.definition]
+        if trials := [one for one in own if one.trial not in (None, TrialState.HOTFIX, TrialState.LINKED)]:
+            return self._on_trial(trials)
         if waits := [one for one in own if not (is_approved and one.reason is WaitReason.APPROVAL)]:
             state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
             return Finding(state, "; ".join(dict.fromkeys(map(self._describe_wait, waits))))
@@ -258,31 +261,41 @@ class _Commit:
             return Finding(CommitState.BLOCKED, f"the removal of {', '.join(removed)} is waiting for approval")
         return None
 
+    def _on_trial(self, waits: list[Wait]) -> Finding:
+        """Return the state of stacks that have yet to pass the source before this one, with `promote: stack`."""
+        has_failed, upstream = any(one.trial is TrialState.FAILED for one in waits), self._view.sources.get(self._source.after)
+        there = self._on_upstream(upstream, (one.stack for one in waits)) if upstream is not None else None
+        return there or Finding(
+            CommitState.FAILED if has_failed else CommitState.PENDING, "; ".join(map(self._describe_wait, waits))
+        )
+
     def _describe_wait(self, wait: Wait) -> str:
         if self._focus.hides_others and wait.stack and wait.stack not in self.stacks:
             return "the commit is waiting for another stack"
+        if self._focus.hides_others and wait.trial is not None:  # the reason may quote a linked stack
+            return f"{wait.stack} is waiting for its promotion ({wait.trial})"
         return f"{wait.stack or 'the commit'} is waiting for {wait.awaited}"
 
     def _unpromoted(self, upstream: Source) -> Finding:
         promotion = promotion_of(self._view, self._source, self._now)
         if promotion.commit == self._commit:
             return Finding(CommitState.PENDING, f"has passed {upstream.name}")
-        if found := self._on_upstream(upstream):
+        if found := self._on_upstream(upstream, self._focus.stacks):
             return found
         trial = promotion_view(self._view, self._source, self._now)
-        if trial is None or promotion.pending is None or trial.commit != self._commit:
+        if trial is None or trial.commit != self._commit:
             return OVERTAKEN
         if trial.until:
             return Finding(CommitState.PENDING, f"waiting for {upstream.name} to stay healthy until {trial.until}")
-        if (cause := revision_result(self._view, promotion.pending, None).cause) is not None:  # every stack must pass
-            why = "another stack has failed there" if self._focus.hides_others else cause.message
+        if trial.state == "failed":  # in a stack that the commit didn't change, but every stack must pass
+            why = "another stack has failed there" if self._focus.hides_others else trial.message
             return Finding(CommitState.FAILED, f"not promoted from {upstream.name}: {why}")
         return Finding(CommitState.PENDING, f"waiting for {upstream.name}" if self._focus.hides_others else trial.message)
 
-    def _on_upstream(self, upstream: Source) -> Finding | None:
+    def _on_upstream(self, upstream: Source, stacks: Iterable[str]) -> Finding | None:
         """Return what keeps the commit in the source before this one, unless it has converged or was superseded there."""
-        names = (name.removesuffix(self._source.suffix) + upstream.suffix for name in self._focus.stacks)
-        twins = frozenset(row.name for row in map(self._view.stacks.get, names) if row and row.owner.source == upstream.name)
+        names = (name.removesuffix(self._source.suffix) + upstream.suffix for name in stacks)
+        twins = frozenset(names) & stacks_of_source(self._view, upstream.name)
         there = _Commit(self._view, upstream, self._commit, self._now, self._focus._replace(stacks=twins)).result()
         if there.state in (CommitState.CONVERGED, CommitState.SUPERSEDED):
             return None

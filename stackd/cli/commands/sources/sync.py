@@ -146,7 +146,12 @@ def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest,
         names = {one.name for one in sources if not one.error}
         others = deployment_warnings(found, stacks, urls)
         _print_problems(
-            invocation, [one for one in found.problems or () if one.stack in stacks or one.source in names or one in others]
+            invocation,
+            [
+                one
+                for one in found.problems or ()
+                if one.stack in stacks or (one.source or one.subject) in names or one in others
+            ],
         )
     for one in sources:
         _check_synced(one)

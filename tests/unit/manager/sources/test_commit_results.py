@@ -16,6 +16,7 @@ from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.sources.test_promotion import Pipeline
+from tests.unit.manager.sources.test_stack_promotion import BY_STACK, ENVIRONMENTS, with_teams
 
 
 async def commit(source, stack):
@@ -103,3 +104,18 @@ def test_waiting_canary_is_named_and_aborting_it_rolls_the_commit_back():
         assert (await result(source, ours)).state == "rolled_back"
 
     play(story)
+
+
+@pytest.mark.parametrize(("settings", "states"), [(BY_STACK, ("pending", "converged")), (ENVIRONMENTS, ("failed", "failed"))])
+def test_failure_of_a_neighbour_on_staging_counts_only_if_whole_commits_are_promoted(settings, states):
+    async def story(teams):
+        theirs = await teams.push(blog="bad")
+        found = await result(teams.production, theirs)
+        assert (found.state, found.evidence[0].last_lines) == ("failed", ("no such table",))
+        ours = await teams.push(shop="v2")
+        for state in states:
+            assert (await result(teams.production, ours)).state == state
+            await teams.released()
+        assert (await result(teams.production, theirs)).state == "failed"
+
+    with_teams(story, settings)
