@@ -1,6 +1,6 @@
 """Guarantee 3: a corrected file takes effect on every replica that has a node, whatever state the service is in."""
 
-from tests.explore.checks.check import Check
+from tests.explore.checks.check import KILLED, Check
 from tests.explore.shapes import STACK
 
 ROLLBACKS = ("rollback", "stack-rollback", "service-rollback", "undo", "undo-failing-over")
@@ -23,6 +23,13 @@ class Corrections(Check):
     def node_left(self, node):
         if self.exempt(any(one.node == node for one in self.run.running("migrate")), "its migration loses its node"):
             self._due = None
+
+    def exited(self, process):
+        """Notice an outage that outlasts the commit. It fails an update for good, but a mere change of scale recovers."""
+        if self._due and (process.build, process.exit_code) == (self._due.build, KILLED):
+            is_update = len({(one.build, one.secret) for one in self.run.commits.values()}) > 1
+            if self.exempt(self.run.has_done("outage") and (is_update or self.shape.reverts), "one of its new tasks is killed"):
+                self._due = None
 
     def committed(self, release):
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
