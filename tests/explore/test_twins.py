@@ -1,0 +1,36 @@
+"""Guarantee 10 in CI. `make explore ARGS='--shapes twins'` runs all twins."""
+
+import pytest
+
+from tests.explore import twins
+from tests.explore.operations import OPERATIONS
+from tests.explore.processes import reports_of
+from tests.explore.search import Search, parse_scenario
+from tests.explore.shapes import TWIN_SHAPES
+
+SCENARIOS = {
+    "twin-revert crash blog-readme": "a README commit doesn't redeploy a reverted release, or repeat its migration",
+    "twin-revert blog-breaks good blog-crash": "a neighbour's revert undoes no good release",
+    "twin-revert good blog-busy crash": "a busy neighbour doesn't erase the target of a revert",
+    "twin blog-stop good": "a stopped neighbour fails no later commit",
+    "twin good stack-rollback blog-good": "a rollback holds through a neighbour's release",
+    "twin-staged blog-crash good": "a neighbour that fails on staging holds up no promotion",
+}
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_neighbour_changes_nothing(scenario):
+    assert twins.compare(*parse_scenario(scenario)) == {}, SCENARIOS[scenario]
+
+
+@pytest.mark.parametrize("shape", TWIN_SHAPES)
+def test_sampled_twins_are_equal(shape):
+    search = Search(tuple(OPERATIONS.keys() - {"blog-busy"}), sample=3)
+    results = list(reports_of(twins.jobs(TWIN_SHAPES[shape], search)))
+    assert results
+    assert [(scenario, violations) for scenario, violations in results if violations] == []
+
+
+def test_twins_differ_if_a_rollback_does_not_hold(monkeypatch):
+    monkeypatch.setattr("stackd.engine.admit.commands.holds.is_rejected", lambda *_: False)
+    assert list(twins.compare(*parse_scenario("twin-revert crash blog-readme"))) == ["10: a neighbour changes what is deployed"]
