@@ -78,7 +78,9 @@ def test_a_release_waits_for_its_migration_which_may_fail_or_hang(tmp_path):
         assert user.images("shop_web") == ["shop:1.8"]
 
 
-@PAGE.followed("Run a smoke test after a release", "Review the history", "Roll back a commit", "Revert automatically")
+@PAGE.followed(
+    "Run a smoke test after a release", "Review the history", "Roll back a stack", "Roll back a commit", "Revert automatically"
+)
 @pytest.mark.needs("git")
 def test_commits_are_compared_rolled_back_and_reverted_by_a_smoke_test(tmp_path):
     def release(version, script=WEB):
@@ -96,6 +98,12 @@ def test_commits_are_compared_rolled_back_and_reverted_by_a_smoke_test(tmp_path)
         user.words |= {"8c0d2e1f": first, "3f2a91c0": second}
         for number, sample in enumerate((second, "shop_web", "shop:1.4 ... shop:1.5", "shop:1.4 ... shop:1.5")):
             assert shows(sample, user.follow(PAGE["Review the history"], number))
+
+        assert shows("2 (current) ... shop:1.5", user.follow(PAGE["Roll back a stack"], 0))
+        for number, version in ((1, "1.4"), (2, "1.5")):
+            user.follow(PAGE["Roll back a stack"], number)
+            user.type("stackd sync")
+            assert user.images("shop_web") == [f"shop:{version}"]
 
         for number, version in enumerate(("1.5", "1.4", "1.5")):
             user.follow(PAGE["Roll back a commit"], number, words={"8c0d2e1f": second})
