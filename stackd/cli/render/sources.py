@@ -70,6 +70,7 @@ def format_source(one: SourceView, now: Instant) -> str:
             "Notify error": one.untold,
             "Suspended": _suspended(one, now),
             "Held": _held(one, now),
+            "Held stacks": ", ".join(one.held_stacks),
             "Revision": one.label,
             "Last poll": ago(one.seen_at, now),
             "Error": one.error,

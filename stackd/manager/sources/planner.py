@@ -20,12 +20,14 @@ from stackd.api.control.plans import Checkout, PlanSourceRequest
 from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, WarningView, rfc3339
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
+from stackd.engine.admit.commands.holds import without_held_stacks, without_hold_of
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.forecast import forecast
+from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
@@ -52,6 +54,7 @@ from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
+from stackd.manager.views.hints import retry_command
 from stackd.manager.views.promotion import promotion_view
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
 from stackd.spec.cluster_file.read import read_cluster_file
@@ -275,6 +278,7 @@ class SourcePlanner:
             losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
             warnings = (*losses, *(drafted.cluster.warnings if drafted.cluster else ()), *plan.warnings)
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
+        plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
         deferred = list(_deferrals(source, snapshot.label, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
         if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
@@ -330,6 +334,15 @@ def _source_warnings(
         )
     if is_merge and source.signers:
         yield WarningView(message="signatures are not checked for a merge that doesn't exist yet", hint="sign the merge commit")
+
+
+def _hold_warnings(view: View, source: Source, commit: DeployRevision) -> Iterator[WarningView]:
+    """Yield a warning for each stack whose change a plan lacks because it was rolled back."""
+    held = without_held_stacks(view, commit).held
+    for hold in holds_of(view, without_hold_of(source, commit.label)):
+        if hold.stack in held:
+            hint = f"change the stack, or run `{retry_command(source.name, hold)}`"
+            yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
 def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[str]:

@@ -13,6 +13,7 @@ from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.release_history import rollback_targets
 from stackd.engine.state.releases import StackHold
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
@@ -123,19 +124,16 @@ def undo_drift_step(view: View, name: str) -> str:
 
 
 def rollback_command(view: View, service: Service) -> str:
-    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole stack, which
-    its source then leaves alone.
-    """
-    stack = view.stacks.get(service.stack)
-    if stack is None or not stack.owner.source:
-        return f"stackd service rollback {service.name}"
+    """Return the command that undoes a service's last change: the rollback of its stack, if a release has made that change."""
+    source, history = source_of(view, service.stack), view.stored_releases(service.stack)
     revision, rollout = view.revisions.get(service.revision), view.rollouts.get(service.id)
     has_converged = revision is not None and revision.state is RevisionState.CONVERGED
-    if service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at):
-        return f"stackd service rollback {service.name} --override"  # no commit has made the change
-    if view.stored_releases(stack.name):
-        return f"stackd rollback {stack.name}"
-    return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")
+    is_by_hand = service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at)
+    if is_by_hand or not (source or any(rollback_targets(view, history))):
+        return f"stackd service rollback {service.name}" + (" --override" if source else "")
+    if history:
+        return f"stackd rollback {service.stack}"
+    return "stackd rollback" + (f" --source {source}" if len(view.sources) > 1 else "")
 
 
 def retry_command(source: str, hold: StackHold) -> str:

@@ -83,6 +83,8 @@ def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     """
     if any(service.override or current_rollback(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
+    if (source := view.sources.get(stack.owner.source)) and any(hold.stack == stack.name for hold in source.held_stacks):
+        return "out-of-sync"
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
         is_skipped = any(one.stack and (one.stack == stack.name or one.path == stack.owner.file) for one in status.skipped)
         return "error" if is_skipped else "synced"
@@ -101,8 +103,9 @@ def source_view(
     status = view.source_statuses.get(source.name)
     revision: Revision | None = view.revisions.get(status.revision) if status else None
     reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
-    if source.hold is not None:  # the latest revision is a rollback
-        revision = latest_revision(view, source.name)
+    latest = latest_revision(view, source.name)
+    if source.hold is not None or (latest is not None and latest.is_partial):  # a rollback, which no poll has reported
+        revision = latest
     stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
     standing = _source_state(source, status, revision, [stack.health for stack in stacks])
     return SourceView(

@@ -211,7 +211,7 @@ def test_git_source_rollback_survives_failover_until_a_webhook_reports_a_new_com
 
     back = others(cluster, leader)[0].cli("rollback", "--source", "cron")
     assert back.code == 0, back.err
-    assert f"until it has a newer commit than {second[:12]}" in back.err
+    assert "until its definition changes in source cron" in back.err
     leader.kill()
     rest = others(cluster, leader)
     cluster.eventually(lambda: cluster.leader(rest).cli("sync", "cron").code == 0, "the new leader has synced")

@@ -48,7 +48,7 @@ const ACTIONS = {
     role: 'deployer',
     cli: ({ commit, source }) => `stackd rollback ${shortHash(commit)}${source ? ` --source ${source}` : ''}`,
     title: ({ commit }) => `Roll back to ${shortHash(commit)}?`,
-    note: 'A source stays at that revision until it has a newer commit.',
+    note: 'Each changed stack stays at that revision until its definition changes in its source.',
   },
   restart: {
     label: 'Restart…',

@@ -159,7 +159,8 @@ def test_unrelated_commit_neither_retries_a_rolled_back_release_nor_asks_to_appr
         await source.push({"shop.yaml": app("bad", safe)})
         shop, blog = manager.service(), manager.service("blog_web")
         source.commit({**SHOP_IS_GATED, "blog.yaml": app("v2")})
-        assert (await source.plan()).deferred == ()
+        plan = await source.plan()
+        assert (plan.deferred, plan.warnings[0].message) == ((), "the stack shop would stay rolled back")
         await source.sync()
         assert (manager.service(), await waiting_stacks(manager)) == (shop, [])
         assert manager.service("blog_web").spec != blog.spec

@@ -119,17 +119,15 @@ def test_paused_and_rolled_back_updates_report_their_cause(action: FailureAction
     assert found.since is not None
 
 
-@pytest.mark.parametrize(
-    ("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback shop`")]
-)
-def test_rollback_hint_depends_on_whether_the_stack_is_managed_by_git(source: str, way_back: str) -> None:
+@pytest.mark.parametrize("source", ["", "main"])
+def test_hint_for_a_failed_release_rolls_back_its_stack(source: str) -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))
     cluster.run(a_spec("v1"), wanted, source=source)
     cluster.settle()
     cluster.run(a_spec(BAD), wanted, source=source)
     cluster.until(lambda: any(one.kind == "paused" for one in problems_of(cluster.view)))
-    assert the_problem(cluster).next.endswith(f"or roll back with {way_back}")
+    assert the_problem(cluster).next.endswith("or roll back with `stackd rollback shop`")
 
 
 def test_no_rollback_is_advised_if_no_version_has_worked() -> None:

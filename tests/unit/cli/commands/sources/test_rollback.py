@@ -114,3 +114,8 @@ def test_history_shows_the_commit_that_a_rollback_reverted(stackd: CliRunner) ->
     stackd.control.revision_list = (a_revision(back_from=NEWER),)
     assert "(rollback of 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
     assert f"Rollback of: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())
+
+
+@pytest.mark.parametrize("line", ["--to 3", "shop --to 3 --source main", "shop --to 3 --approve-prune", "--cancel --to 3"])
+def test_options_that_do_not_fit_a_release_are_refused(stackd: CliRunner, line) -> None:
+    assert (stackd("rollback", *line.split()).code, stackd.control.requests) == (64, [])
