@@ -106,6 +106,7 @@ def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
     for release in draft.releases.values():
         histories[release.stack].append(release)
     held = {(hold.stack, hold.release) for source in draft.sources.values() for hold in source.held_stacks}
+    with_secrets = {secret.stack for secret in draft.secrets.values() if secret.removing}
     needed: list[Release] = []
     optional: list[tuple[int, Release]] = []
     for name, history in histories.items():
@@ -114,6 +115,8 @@ def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
             continue
         history.sort(key=lambda one: one.number)
         numbers = {one.number for one in needed_releases(draft, history) if exists or one.manifest in kept.manifests}
+        if name in with_secrets:  # it tells whose they are, for as long as another stack uses them
+            numbers.add(history[-1].number)
         for age, release in enumerate(reversed(history)):
             if release.number in numbers or release.revision in whole or (name, release.number) in held:
                 needed.append(release)

@@ -53,6 +53,16 @@ def test_upgrade_stores_the_releases_that_the_revisions_imply():
     assert (cluster.view.stored_releases("shop"), cluster.running()) == (implied, tasks)
 
 
+def test_upgrade_of_many_stacks_continues_in_further_log_entries(monkeypatch):
+    cluster, names = a_cluster_with_source(7), [f"s{number}" for number in range(8)]
+    for image in ("v1", "v2"):
+        push(cluster, image, settings(0), rounds=8, **dict.fromkeys(names, image))
+    monkeypatch.setattr("stackd.engine.state.draft.CHANGES_MAX", 6)
+    entries = cluster.entries
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert (len(cluster.view.releases), cluster.entries - entries > 2) == (16, True)
+
+
 def test_upgrade_rebuilds_a_running_release_whose_definition_was_evicted():
     cluster = ToyCluster(level=7)
     cluster.run(a_spec("v1"), label="one")

@@ -87,8 +87,10 @@ def store_implied_releases(draft: Draft) -> None:
 
 def _running_release(draft: Draft, stack: Stack) -> list[Release]:
     """Rebuild the release of a stack from what it runs, if its revision has lost its definitions."""
-    revision = draft.revisions.get(stack.revision)
-    if revision is None or not (kept := keep_manifests(draft, [_running_manifest(draft, stack)])):
+    if (revision := draft.revisions.get(stack.revision)) is None:
+        return []
+    running = _running_manifest(draft, stack)
+    if not running.services or not (kept := keep_manifests(draft, [running])):
         return []
     release = next_release(draft, (), stack.name, kept[0], revision)
     return [replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause)]

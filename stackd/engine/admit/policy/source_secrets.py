@@ -92,9 +92,9 @@ def _source_of_secret(view: View, secret: Secret) -> str:
     source = source_of(view, secret.stack)
     if source or not secret.removing:
         return source
-    return next(
-        (row.source for row in view.revisions.values() if row.source in view.sources and secret.stack in row.stacks), ""
-    )
+    owners = [one.source for one in view.stored_releases(secret.stack)[-1:]]
+    owners += (row.source for row in view.revisions.values() if secret.stack in row.stacks)
+    return next(filter(view.sources.__contains__, owners), "")
 
 
 def _backup_command(settings: ServiceSettings) -> str:
