@@ -102,31 +102,30 @@ def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
     """Retain the releases that stacks need and those of the `whole` revisions. Then retain recent ones, taking turns between
     the stacks, and delete the rest. A removed stack keeps only what is held, or what a retained revision could restore.
     """
-    histories: dict[str, list[Release]] = defaultdict(list)
-    for release in draft.releases.values():
-        histories[release.stack].append(release)
+    releases = list(draft.releases.values())
+    old = [one for one in releases if one.replaced_at and one.revision not in whole]
+    numbers = draft.memoized(_needed_numbers, {one.stack: (one.stack,) for one in old})
     held = {(hold.stack, hold.release) for source in draft.sources.values() for hold in source.held_stacks}
-    with_secrets = {secret.stack for secret in draft.secrets.values() if secret.removing}
-    needed: list[Release] = []
-    optional: list[tuple[int, Release]] = []
-    for name, history in histories.items():
-        if (exists := name in draft.stacks) and len(history) == 1:
-            needed += history
-            continue
-        history.sort(key=lambda one: one.number)
-        numbers = {one.number for one in needed_releases(draft, history) if exists or one.manifest in kept.manifests}
-        if name in with_secrets:  # it tells whose they are, for as long as another stack uses them
-            numbers.add(history[-1].number)
-        for age, release in enumerate(reversed(history)):
-            if release.number in numbers or release.revision in whole or (name, release.number) in held:
-                needed.append(release)
-            else:
-                optional.append((age if exists else RELEASES_KEPT, release))
-    kept.add((one.manifest for one in needed), is_needed=True, is_recent=False)
-    for age, release in sorted(optional, key=lambda pair: pair[0]):
-        is_expired = not kept.add((release.manifest,), is_needed=False, is_recent=age < RELEASES_KEPT)
-        if is_expired and entry_has_space(draft):
-            draft.delete(Release, release.key)
+    with_secrets = {secret.stack for secret in draft.secrets.values() if secret.removing}  # a release tells whose they are
+    needed = [one.manifest for one in releases if not one.replaced_at or one.revision in whole]
+    by_age: dict[int, list[Release]] = defaultdict(list)
+    for one in old:
+        exists, age = one.stack in draft.stacks, max(numbers[one.stack]) - one.number
+        has_use = exists or one.manifest in kept.manifests or (not age and one.stack in with_secrets)
+        if (has_use and one.number in numbers[one.stack]) or (one.stack, one.number) in held:
+            needed.append(one.manifest)
+        else:
+            by_age[age if exists else RELEASES_KEPT].append(one)
+    kept.add(needed, is_needed=True, is_recent=False)
+    for age, group in sorted(by_age.items()):
+        is_kept = kept.add((one.manifest for one in group), is_needed=False, is_recent=age < RELEASES_KEPT)
+        for one in () if is_kept else group:
+            if entry_has_space(draft):
+                draft.delete(Release, one.key)
+
+
+def _needed_numbers(view: View, stack: str) -> set[int]:
+    return {one.number for one in needed_releases(view, view.stored_releases(stack))}
 
 
 def _judge_again(draft: Draft, revision: Revision) -> None:

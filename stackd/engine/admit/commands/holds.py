@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
+from stackd.engine.admit.commands.releases import differing_stacks
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.outcome.holds import is_rejected
+from stackd.engine.outcome.holds import holds_of, is_rejected
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
@@ -70,7 +71,8 @@ def _outlasts(view: View, hold: StackHold, commit: DeployRevision) -> bool:
 def _after_rollback(view: View, source: Source, given: DeployRevision) -> list[StackHold]:
     """Hold each stack that leaves the definition of its source, and free each that returns to it."""
     holds = {hold.stack: hold for hold in source.held_stacks}
-    wanted: dict[str, StackManifest | None] = {**dict.fromkeys(given.prune), **{stack.name: stack for stack in given.stacks}}
+    stacks = differing_stacks(view, given, {hold.stack for hold in holds_of(view, source)})
+    wanted: dict[str, StackManifest | None] = {**dict.fromkeys(given.prune), **{stack.name: stack for stack in stacks}}
     for name, history in release_histories(view, wanted).items():
         row = view.manifests.get(history[-1].manifest) if history and name in view.stacks else None
         present = row.stack if row is not None else None

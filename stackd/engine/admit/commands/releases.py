@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.stack_objects import objects_of
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.outcome.revisions import keep_manifests
+from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
@@ -25,7 +25,9 @@ def record_releases(draft: Draft, given: DeployRevision, revision: Revision, wri
     """Add a release to each stack whose definition a deployment has changed, and return their names. `written` has the stacks
     in which it has changed anything, which includes undoing a manual change.
     """
-    stacks = [stack for stack in given.stacks if not given.leaves(stack.name)] if draft.level >= RELEASES_LEVEL else []
+    if draft.level < RELEASES_LEVEL:
+        return []
+    stacks = [stack for stack in differing_stacks(draft, given, written) if not given.leaves(stack.name)]
     histories = release_histories(draft, (stack.name for stack in stacks))
     digests = dict(zip(revision.stacks, revision.manifests, strict=False))
     released = []
@@ -39,6 +41,17 @@ def record_releases(draft: Draft, given: DeployRevision, revision: Revision, wri
             release = next_release(draft, history, stack.name, digest, revision)
             _store(draft, [*history[:-1], *(as_replaced(one, draft.now) for one in history[-1:]), release])
     return released
+
+
+def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:
+    """Return the stacks of a deployment. Of a whole source's rollback, which lists them all, return only those that differ
+    from its latest revision, and those in `also`.
+    """
+    is_whole = given.source and not given.is_partial and given.principal.kind is not PrincipalKind.SOURCE
+    if not is_whole or (latest := latest_revision(view, given.source)) is None:
+        return given.stacks
+    present = {row.stack.name: row.stack for row in filter(None, map(view.manifests.get, latest.manifests))}
+    return [stack for stack in given.stacks if stack.name in also or present.get(stack.name) != stack]
 
 
 def _is_new(view: View, given: DeployRevision, last: Release, stack: StackManifest, *, is_written: bool) -> bool:
