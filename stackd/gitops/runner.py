@@ -71,11 +71,12 @@ class SnapshotProvider(Protocol):
 
 class DeployResult(NamedTuple):
     """The cluster's reply to a GitOps deploy. `waits` lists the stack changes that were postponed, for example until they are
-    approved.
+    approved. `held` has the stacks that a rollback keeps as they are.
     """
 
     reply: Reply
     waits: tuple[Wait, ...] = ()
+    held: tuple[str, ...] = ()
 
 
 class Deployer(Protocol):
@@ -183,6 +184,7 @@ class SourceRunner:
         self._commit = ""
         self._deployed = ""
         self._gate_state: object = None
+        self._held: tuple[str, ...] = ()
         self._waits: tuple[Wait, ...] = ()
         self._notification_targets: NotificationSettings | None = None
         self._skipped_commits: tuple[SkippedCommit, ...] = ()
@@ -359,13 +361,13 @@ class SourceRunner:
         now, opens = self._clock.now(), self._next_opening()
         if opens is not None and opens <= now:
             self._waits, self._deployed = (), ""
-        waiting_stacks = {wait.stack for wait in self._waits}
+        waiting_stacks = {*self._held, *(wait.stack for wait in self._waits)}
         has_changes = (
             snapshot.label != self._deployed
             or not {*decision.prune, *(snapshot.stack_names() - owned.keys())} <= waiting_stacks
         )
         if decision.deploy and (force or has_changes):
-            reply, self._waits = await self._deployer.deploy(
+            reply, self._waits, self._held = await self._deployer.deploy(
                 self.name, snapshot, decision.prune, now, adopt=adopt, abandoned=abandoned, precondition=precondition
             )
             is_waiting = isinstance(reply, Rejected) and reply.code in DEFERRAL_CODES

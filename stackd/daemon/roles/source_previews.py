@@ -11,8 +11,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
-from msgspec.structs import replace
-
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.content.archive import ROOT
@@ -75,9 +73,7 @@ class MirrorPreviews:
     @asynccontextmanager
     async def _open(self, source: Source) -> AsyncIterator[SnapshotProvider]:
         writer = self._writer()
-        source = replace(
-            with_allowlist(writer.view, source), approval=None, hold=None, approved_content=None, suspension=None, moved=False
-        )
+        source = with_allowlist(writer.view, source).configuration
         async with self._locks[source.name]:
             self._readers = {name: known for name, known in self._readers.items() if name in writer.view.sources}
             known = self._readers.pop(source.name, None)  # a cancelled read may still be using its reader in a thread

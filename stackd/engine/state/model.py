@@ -448,10 +448,18 @@ class Source(Record, tag="source"):
     manages_cluster: Annotated[bool, since(7)] = False
     held_stacks: Annotated[tuple[StackHold, ...], since(RELEASES_LEVEL)] = ()
     approved_content: Annotated[ApprovedContent | None, since(8)] = None
+    resumed_at: Annotated[Instant, since(RELEASES_LEVEL)] = Instant(0)
+    """The time of the last `source resume`. Its change makes the poller submit a commit that it has submitted before."""
 
     @property
     def key(self) -> str:
         return self.name
+
+    @property
+    def configuration(self) -> Source:
+        """Return the source as it was added or updated, without what syncs, rollbacks, pauses and approvals have recorded."""
+        unpaused = msgspec.structs.replace(self, suspension=None, hold=None, held_stacks=(), resumed_at=Instant(0))
+        return msgspec.structs.replace(unpaused, moved=False, approval=None, approved_content=None)
 
 
 class Revision(Record, tag="revision"):

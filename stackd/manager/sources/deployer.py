@@ -161,7 +161,8 @@ class SourceDeployer:
         late = any(one.image for one in drafted.waits)
         if late and isinstance(reply, Rejected) and not await self._is_refused(drafted.prepared, drafted.whole):
             reply = _waiting(WAITING)  # the rest of the commit needs a stack that waits
-        return DeployResult(reply, drafted.waits)
+        row = self._writer.view.sources.get(source)
+        return DeployResult(reply, drafted.waits, tuple(hold.stack for hold in row.held_stacks) if row is not None else ())
 
     async def submit(self, drafted: Deployment, precondition: Precondition | None) -> Reply:
         """Store the contents of a drafted deployment, and submit its command."""

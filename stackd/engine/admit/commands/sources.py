@@ -90,6 +90,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         moved=owns and (has_moved or (before is not None and before.moved)),
         credentials=given.source.credentials if given.with_credentials else _credentials_for(given.source, before),
         suspension=before.suspension if before is not None else None,
+        resumed_at=before.resumed_at if before is not None else Instant(0),
         held_stacks=before.held_stacks if before is not None else (),
         hold=before.hold if before is not None and not has_moved else None,
         needs_approval=given.source.needs_approval if given.with_credentials or before is None else before.needs_approval,
@@ -191,7 +192,7 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
     if given.resume:
         if resumed(source) == source:
             return Applied(changed=False)
-        draft.put(resumed(source))
+        draft.put(msgspec.structs.replace(resumed(source), resumed_at=draft.now))
         draft.event("source.resumed", source.name, "syncing resumed", principal=given.principal)
         return Applied(changed=True, version=draft.next_version)
     until = after(draft.now, given.span_ns) if given.span_ns else Instant(0)

@@ -141,14 +141,14 @@ def test_git_sync_error_names_the_host_when_there_are_several_managers(place: st
 def test_stack_files_polled_from_git_or_a_directory_are_recorded_as_a_new_deployment() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
-        reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
+        reply, *_ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
         assert isinstance(reply, Applied)
         assert sorted(proposals.owned_stacks("main")) == ["blog", "shop"]
         assert proposals.owned_stacks("another") == {}
         revision = manager.view.revisions.get(reply.revision)
         assert revision is not None
         assert (revision.label, revision.source, str(revision.principal)) == ("abc", "main", "source:main")
-        again, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
+        again, *_ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
         assert again == Applied(changed=False, revision=reply.revision)
 
     play(story)

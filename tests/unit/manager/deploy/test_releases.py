@@ -9,11 +9,13 @@ from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequ
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.engine.admit.inputs import ScaleService
+from stackd.daemon.roles.sources import active_sources
+from stackd.engine.admit.inputs import PutUser, ScaleService, SuspendSource
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.images.retention import retained_images
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
+from tests.unit.manager.auth.test_stack_limits import CI, DENIED
 
 
 async def three_commits(manager):
@@ -130,5 +132,37 @@ def test_rollback_of_a_source_passes_over_commits_that_changed_nothing_and_outla
         await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         await repository.push("readme22", shop="v2", blog="b2")
         assert repository.images() == {"shop_web": "v2", "blog_web": "b1"}
+
+    play(story)
+
+
+def test_limited_user_rolls_back_and_sees_only_its_own_stack():
+    async def story(manager):
+        repository = await three_commits(manager)
+        await manager.submit(PutUser(name="ci", role=CI.role, principal=SYSTEM, limit=CI.limit))
+        for method in (RELEASES, PREVIEW_STACK_ROLLBACK, ROLLBACK_STACK):
+            assert "blog" not in repr(await manager.calls.call(method, method.request(stack="shop"), CI))
+            with pytest.raises(StackdError) as refused:
+                await manager.calls.call(method, method.request(stack="blog"), CI)
+            assert refused.value.code == DENIED
+        assert repository.images() == {"shop_web": "v1", "blog_web": "b2"}
+
+    play(story)
+
+
+def test_poller_leaves_a_commit_with_a_held_new_stack_alone_and_restarts_only_on_resume():
+    async def story(manager):
+        repository = await three_commits(manager)
+        added, polled, runner = manager.view.sources.get("main"), active_sources(manager.view), repository.runner()
+        await repository.push("dddd4444", shop="v2", blog="b2", wiki="w1")
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
+        await repository.push("readme11", shop="v2", blog="b2", wiki="w1")
+        await runner.sync_now()
+        await manager.submit(ScaleService(name="shop_web", replicas=7, principal=SYSTEM, override=True))
+        await runner.sync_now(force=False)
+        assert (manager.view.service_named("shop_web").override, active_sources(manager.view)) == (True, polled)
+        await manager.submit(SuspendSource(name="main", principal=SYSTEM, resume=True))
+        assert active_sources(manager.view) != polled
+        assert manager.view.sources.get("main").configuration == added
 
     play(story)
