@@ -28,7 +28,9 @@ def record_releases(draft: Draft, given: DeployRevision, revision: Revision, wri
     if draft.level < RELEASES_LEVEL:
         return []
     stacks = [stack for stack in differing_stacks(draft, given, written) if not given.leaves(stack.name)]
-    histories = release_histories(draft, (stack.name for stack in stacks))
+    created = {stack.name for stack in stacks if draft.former(Stack, stack.name) is None}  # no need to search the revisions
+    histories = release_histories(draft, (stack.name for stack in stacks if stack.name not in created))
+    histories |= {name: draft.stored_releases(name) for name in created}
     digests = dict(zip(revision.stacks, revision.manifests, strict=False))
     released = []
     for stack in stacks:
