@@ -241,7 +241,7 @@ class ForecastRun:
     def _scan_cost(self, service_id: ServiceId) -> int:
         service = self._store.view.services.get(service_id)
         if service is not None and active_rollout(self._store.view, service) is not None:
-            return SCANNED_TASKS_PER_REPORT * max(1, self._store.view.ledger.running.count(service_id))  # for each replica
+            return SCANNED_TASKS_PER_REPORT + self._records[service_id]
         return self._records[service_id] if service is not None and service.iteration else SCANNED_TASKS_PER_REPORT
 
     def _decide(self, inputs: Sequence[Input], now: Instant) -> tuple[Reply, ...]:

@@ -92,6 +92,10 @@ class SlotSet:
             self._slots = self.group_by_slot(self.draft.tasks_of_service(self.service.id))
             self.scope = None
 
+    def include(self, keys: set[SlotKey]) -> None:
+        """Add the given slots to those that are iterated."""
+        self._slots |= self.group_by_slot(self.draft.tasks_in_slots(self.service.id, keys - self._slots.keys()))
+
     def group_by_slot(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
         """Group tasks by replica slot, reusing the Slot objects that are already loaded. `tasks` must include all tasks of
         those slots.

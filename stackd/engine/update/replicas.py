@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
+from itertools import islice
 
-from stackd.base.time import SECOND, Duration, after
-from stackd.engine.slots.readiness import is_ready, takes_over_at
+from stackd.base.time import SECOND, Duration, Instant, after
+from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at, takes_over_at
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live, is_unplaceable, never_started
 from stackd.engine.slots.task_moves import is_move_replacement
+from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.update.fitness import Fitness, fitness_of
 
@@ -64,6 +67,30 @@ class Replica:
     def prepared(self) -> Task | None:
         """Return the new task if it waits for the updater to start it."""
         return self.new if self.new is not None and self.slot.is_held(self.new) else None
+
+
+def load_replicas(slots: SlotSet, rollout: Rollout, *, outdated: int, updated: int) -> None:
+    """Check every task of a service, and load the replicas that can matter to a pass.
+
+    Those with one stable task and no past trouble are alike, so the first `outdated` and `updated` ones stand for them.
+    """
+    view, service, wanted = slots.draft, slots.service, slots.wanted
+    ready_by = view.now - monitor_end(view, service, Instant(0))
+    needed = {*rollout.failed_slots, *(slot.key for slot in slots)}
+    stopped, calm = set[SlotKey](), dict[SlotKey, Task]()
+    for task in view.tasks_of_service(service.id):
+        key = slot_key(task)
+        if not is_live(task):
+            (needed if view.status_of(task.id).state in SELF_TERMINATED else stopped).add(key)
+        elif key in calm or task.failures or not is_ready(view, task) or ready_at(view, task) > ready_by:
+            needed.add(key)
+        else:
+            calm[key] = task
+    others = sorted(calm.keys() - needed)
+    for is_updated, sample in ((False, outdated), (True, updated)):
+        alike = (key for key in others if wanted.is_up_to_date(calm[key]) is is_updated)
+        needed.update(islice((key for key in alike if accepts_tasks(view, service, wanted.spec, key)), sample))
+    slots.include(needed | (stopped - calm.keys()))
 
 
 def read_replicas(slots: SlotSet) -> list[Replica]:

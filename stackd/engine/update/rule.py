@@ -60,7 +60,8 @@ def allowance_of(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], 
     if not is_proven:
         updated = (one for one in replicas if one.phase is Phase.UPDATED)
         taken += sum(one.new is not None and not is_stable(draft, service, one.slot, one.new) for one in updated)
-    starts = (draft.status_of(one.new.id).started_at for one in replicas if one.new and one.phase is Phase.STARTING)
+    blocking = replicas if any(one.phase is Phase.OUTDATED and one.fitness < Fitness.SERVING for one in replicas) else ()
+    starts = (draft.status_of(one.new.id).started_at for one in blocking if one.new and one.phase is Phase.STARTING)
     due = [max(monitor_end(draft, service, at), after(at, update_config_of(service, rollout).delay_ns)) for at in starts if at]
     for at in (*delays, *due):
         draft.wake(at, service.id)

@@ -21,11 +21,11 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PAUSED, RolloutState
 from stackd.engine.update.containment import for_empty_slot
 from stackd.engine.update.fitness import Fitness, fitness_of
-from stackd.engine.update.replicas import Phase, Replica, read_replica, read_replicas
+from stackd.engine.update.replicas import Phase, Replica, load_replicas, read_replica, read_replicas
 from stackd.engine.update.rollout import open_rollout, put_rollout
 from stackd.engine.update.rollout_messages import describe_completion
 from stackd.engine.update.rule import allowance_of, may_take_over
-from stackd.engine.update.turns import Turns
+from stackd.engine.update.turns import LOOKAHEAD_MAX, Turns
 from stackd.spec.stack import REPLICAS_MAX, UpdateOrder
 
 
@@ -34,7 +34,12 @@ def update(slots: SlotSet) -> None:
     draft, service = slots.draft, slots.service
     if service.iteration:
         return
-    if current_rollout(draft, service) or any(one.old or one.phase is Phase.OUTDATED for one in read_replicas(slots)):
+    rollout = current_rollout(draft, service)
+    if rollout is not None and rollout.total and slots.scope is not None:
+        batch = update_config_of(service, rollout).parallelism or REPLICAS_MAX
+        witnesses = 1 if readiness.has_proof(draft, rollout) else batch
+        load_replicas(slots, rollout, outdated=batch + LOOKAHEAD_MAX, updated=witnesses)
+    elif rollout is not None or any(one.old or one.phase is Phase.OUTDATED for one in read_replicas(slots)):
         slots.widen()
     replicas = [_drop_superseded(slots, one) for one in read_replicas(slots)]
     outdated = sum(one.phase is Phase.OUTDATED or (one.has_turn and bool(one.old)) for one in replicas)
@@ -76,8 +81,8 @@ def _drop_superseded(slots: SlotSet, replica: Replica) -> Replica:
     """End the tasks that earlier updates have left in a replica. The best old task stays, with its replacement if it is moving,
     unless the service has returned to the spec of a task that is still ready.
     """
-    draft, slot, new = slots.draft, replica.slot, replica.new
-    if len(slot.live) < 2 or not replica.old:
+    draft, slot, new, live = slots.draft, replica.slot, replica.new, replica.slot.live
+    if len(live) < 2 or not replica.old:
         return replica
     kept = max(replica.old, key=lambda task: (fitness_of(slots, slot, [task]), readiness.is_ready(draft, task)))
     prepared = [task for task in replica.old if slot.is_held(task)]
@@ -88,7 +93,7 @@ def _drop_superseded(slots: SlotSet, replica: Replica) -> Replica:
             slots.stop(task, "the new task is running")
         elif replica.is_up and task is not kept and not (is_move_replacement(task) and task.replaces == kept.id):
             slots.stop(task, "started by an update that was superseded")
-    return read_replica(slots, slot)
+    return replica if slot.live == live else read_replica(slots, slot)
 
 
 def _retry_broken(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> Rollout:

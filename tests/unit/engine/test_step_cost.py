@@ -197,7 +197,7 @@ def test_cost_of_a_report_during_a_global_update_is_linear_in_the_node_count(loo
         (first, *_) = [task for task in cluster.live() if task.rollout]
         report = TaskStatus(id=first.id, state=TaskState.READY, at=cluster.now)
         costs.append(lookups.of(partial(cluster.submit, ReportTasks(node_id=first.node_id, statuses=(report,)))))
-    assert costs[1] - costs[0] <= 20 * (300 - 20)
+    assert costs[1] - costs[0] <= 4 * (300 - 20)
 
 
 def deploying(services: int, lookups: Lookups) -> int:

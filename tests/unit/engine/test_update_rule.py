@@ -112,6 +112,16 @@ def test_update_waits_while_an_updated_replica_is_missing():
     assert site.untouched == 1
 
 
+def test_missing_replica_among_many_holds_up_the_passes_that_others_cause():
+    site = Site(12, monitor_ns=SECOND)
+    site.release("v2")
+    site.wait(18)
+    site.set_health([task for task in site.running() if task.rollout][2], passes=False)
+    left = site.untouched
+    site.wait(10)
+    assert site.untouched == left > 0
+
+
 def test_task_that_turns_unhealthy_within_the_monitor_period_fails_the_update():
     site = Site(order=UpdateOrder.START_FIRST)
     site.release("v2")
