@@ -1,6 +1,6 @@
 """Spends an update's allowance: starts the turns of outdated replicas, and prepares tasks for the next ones (design/003).
 
-Replicas that contribute least go first, so that a second broken release lands on the replicas that the first has cost.
+Replicas that contribute least go first (semantics 8.1), so a second broken release lands on those that the first has cost.
 """
 
 from __future__ import annotations
