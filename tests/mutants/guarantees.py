@@ -2,7 +2,6 @@
 
 from typing import NamedTuple
 
-from stackd.engine.update.fitness import Fitness
 from tests.mutants.planted import Bug
 
 
@@ -28,9 +27,9 @@ MUTANTS = (
     ),
     Mutant(
         2,
-        Bug("a broken replica counts as serving", "stackd.engine.update.fitness:_task_fitness", _returns(Fitness.SERVING)),
-        "stop-first",
-        ("sick",),
+        Bug("every version counts as proven", "stackd.engine.slots.readiness:proves", _returns(True)),
+        "docker",
+        ("late-crash",),
     ),
     Mutant(
         3,
