@@ -110,6 +110,8 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
     services: tuple[str, ...]
     submissions: tuple[int, ...] = ()
     warnings: tuple[WarningView, ...] = ()
+    retried: tuple[str, ...] = ()
+    """The unchanged services whose tasks had never started, and are tried again."""
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):

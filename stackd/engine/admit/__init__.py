@@ -60,6 +60,7 @@ from stackd.engine.admit.commands.registries import report_tag_lookups, set_imag
 from stackd.engine.admit.commands.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
 from stackd.engine.admit.commands.removal import remove_service, remove_stack
 from stackd.engine.admit.commands.repairs import repair_stacks
+from stackd.engine.admit.commands.retries import retry_services
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
@@ -167,6 +168,7 @@ from stackd.engine.admit.restore_inputs import (
     StartRehearsal,
     StopRehearsal,
 )
+from stackd.engine.admit.retry_inputs import RetryServices
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.admit.stop_inputs import SetStopped
@@ -309,6 +311,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case RollbackService():
             with checked_isolation(draft, given):
                 return rollback_service(draft, dirty, given)
+        case RetryServices():
+            return retry_services(draft, dirty, given)
         case SetStopped():
             return set_stopped(draft, dirty, given)
         case PauseService():

@@ -26,6 +26,7 @@ from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, Clu
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
+from stackd.engine.admit.retry_inputs import RetryServices
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.sign_in_inputs import SignInInput
 from stackd.engine.admit.stop_inputs import SetStopped
@@ -762,6 +763,7 @@ Input = (
     | RollbackService
     | PauseService
     | SetStopped
+    | RetryServices
     | JudgeCanary
     | ReportCandidate
     | ReportDefinitions

@@ -175,6 +175,8 @@ class Rollout(Record, tag="rollout"):
     awaits_proof: Annotated[bool, since(7)] = False
     extended_at: Annotated[Instant, since(7)] = Instant(0)
     """The last time at which the loss of a node restarted the progress deadline (`outcome.deadlines`)."""
+    failed_before_start: Annotated[bool, since(8)] = False
+    """True if it has failed only because nodes couldn't prepare its tasks (`admit.commands.retries`)."""
 
     @property
     def key(self) -> str:

@@ -10,6 +10,7 @@ from typing import Any, assert_never
 import msgspec
 
 from stackd.base.ids import SpecDigest
+from stackd.engine.slots.failed_preparation import has_failed_before_start
 from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.readiness import has_converged, has_failed, is_ready
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
@@ -150,6 +151,7 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
     """Pause or roll back a rollout that has failed, as `action` says."""
     if action is FailureAction.CONTINUE:
         return
+    rollout = put_rollout(draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout))
     if rollout.state is RolloutState.ROLLBACK_STARTED:  # a rollback is never rolled back
         put_rollout(draft, rollout, state=RolloutState.ROLLBACK_PAUSED, message=f"rollback paused: {cause}", cause=cause)
         return

@@ -42,6 +42,7 @@ from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
+from stackd.manager.deploy.retries import retry_source
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
 from stackd.manager.sources.handlers import check_may_resume
 from stackd.manager.sources.plan_handlers import PlanHandlers
@@ -134,6 +135,7 @@ class ActionHandlers:
             records = sync_actions(self._writer.view, SyncRequest(source=name, approve_prune=prunes), caller.principal)
             await ConditionalWriter(self._writer, precondition).execute(*records)
             await self._sources.sync_now(name, approve_prune=prunes, adopt=False, insist=True, precondition=precondition)
+            await retry_source(self._writer, name, caller)
 
         return _Planned(plan, write)
 

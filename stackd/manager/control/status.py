@@ -26,6 +26,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.retries import retry_source
 from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.sources.commit_results import find_source, focus_of
@@ -107,15 +108,21 @@ class StatusHandlers:
         source = self._view.sources.get(request.source)
         if source is not None and (focus := focus_of(self._view, source, (), caller.limit)).hides_others:
             await sync_stacks(self._writer, self._sources, source, focus, repairs=not request.only_news)
+            if not request.only_news:
+                await retry_source(self._writer, source.name, caller)
             check_not_refused(self._writer, source, focus)
             return self.current()
-        await self._sources.sync_now(
-            request.source,
-            approve_prune=request.approve_prune,
-            adopt=request.adopt,
-            insist=not request.only_news,
-            abandoned=request.abandon_volumes,
-        )
+        try:
+            await self._sources.sync_now(
+                request.source,
+                approve_prune=request.approve_prune,
+                adopt=request.adopt,
+                insist=not request.only_news,
+                abandoned=request.abandon_volumes,
+            )
+        finally:  # an error may concern only another stack or source
+            if not request.only_news:
+                await retry_source(self._writer, request.source, caller)
         return self.current()
 
     @handles(SYNC_STACKS)
@@ -125,6 +132,7 @@ class StatusHandlers:
             await self._writer.execute(*actions)
         focus = focus_of(self._view, source, request.stacks, caller.limit)
         await sync_stacks(self._writer, self._sources, source, focus, repairs=True)
+        await retry_source(self._writer, source.name, caller, only=focus.stacks)
         return Empty()
 
     @handles(service.EVENTS)

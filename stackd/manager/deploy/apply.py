@@ -28,6 +28,7 @@ from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.retries import retry_stacks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.manager.views.image_lookups import lookup_warnings
@@ -116,8 +117,14 @@ class DeployHandlers:
         submissions = tuple(self._submission(name, reply) for name in names)
         warnings = tuple(lookup_warnings(self._view, prepared.lookups, (stack.name for stack in request.stacks)))
         await self._tags.record(prepared.lookups)
+        retried = await retry_stacks(self._writer, {stack.name for stack in request.stacks}, caller.principal)
         return ApplyResponse(
-            revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions, warnings=warnings
+            revision=reply.revision,
+            changed=reply.changed,
+            services=tuple(names),
+            submissions=submissions,
+            retried=retried,
+            warnings=warnings,
         )
 
     def _submission(self, name: str, reply: Applied) -> int:

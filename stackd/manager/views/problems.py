@@ -17,6 +17,7 @@ from stackd.api.views import ProblemView, SourceView, StackView, WaitView, rfc33
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
+from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.outcome.holds import hold_of
@@ -289,6 +290,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             return _next_for_no_node(view, service, trouble.task)
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
+        case ConditionKind.PAUSED if is_retryable(view, service):
+            return f"fix the reported error and run `stackd service resume {service.name}`, or deploy a version that works"
         case ConditionKind.PAUSED if not _has_working_target(service):
             return f"deploy a version that works; {logs}"
         case ConditionKind.PAUSED:

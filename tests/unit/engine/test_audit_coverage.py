@@ -9,6 +9,7 @@ import pytest
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs, restore_inputs, run_inputs, sign_in_inputs
+from stackd.engine.admit.retry_inputs import RetryServices
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
@@ -30,7 +31,7 @@ from stackd.engine.state.values import (
 from stackd.spec.digest import spec_digest
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
-from tests.support.builders.engine import START, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, START, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
 from tests.unit.engine.test_backup_records import a_database
 from tests.unit.engine.test_ca import AUTHORITY, ROTATION
@@ -100,6 +101,9 @@ def _object_commands(cluster: ToyCluster) -> Iterator[Command]:
 
 
 def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
+    cluster.run(a_spec(BAD))
+    cluster.rounds(10)
+    yield RetryServices, {"names": ("shop_web",)}
     cluster.run()
     cluster.settle()
     web, spec = {"name": "shop_web"}, a_spec("v2")

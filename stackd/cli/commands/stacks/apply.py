@@ -268,6 +268,8 @@ def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
     for line in warning_lines([one for one in response.warnings if one not in plan.warnings]):
         click.echo(line, err=True)
     click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
+    if response.retried:
+        click.echo(f"Retrying the tasks that never started: {', '.join(response.retried)}", err=True)
 
 
 def _print_warnings(daemon: Daemon, invocation: Invocation, stacks: Set[str], urls: Sequence[UrlView]) -> None:
