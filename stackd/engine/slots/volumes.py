@@ -22,6 +22,7 @@ from stackd.engine.state.data_history import (
     record_decision,
 )
 from stackd.engine.state.data_identity import (
+    Candidacy,
     DataIdentity,
 )
 from stackd.engine.state.dirty import slot_key
@@ -64,7 +65,7 @@ def volume_affinity_of(
     """Return where the data of the task's `volumes` is stored, which pins the task to that node. Return None if the task may
     run on any node. The restored copies on the nodes in `taken` go to other replicas.
     """
-    copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name)) is not None]
+    copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name, taken)) is not None]
     for name in [name for name in volumes if all(copy.name != name for copy in copies)]:
         free = [copy for copy in unclaimed_copies(view, name) if copy.node_id not in taken]
         copies += ([copy for copy in free if copies and copy.node_id == copies[0].node_id] or free)[:1]
@@ -73,24 +74,25 @@ def volume_affinity_of(
     return VolumeAffinity(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
 
 
-def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
+def _copy_for(view: View, holder: Holder, name: str, taken: Container[NodeId] = ()) -> Volume | None:
     """Return the node-local copy of a volume that decides where a replica (`holder`) must run: the replica's own, or else one
     used by another service.
 
     Services that share a volume run on the same node, pairing equal slot numbers if there are several copies. Global services
     have a copy on every node and pin no other service. A name template is the same volume only for equal slot numbers, and
-    never if it contains the service's name or ID.
+    never if it contains the service's name or ID. A restored copy that isn't `taken` comes before that of another slot number.
     """
     copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
     own = next((copy for copy in copies if holder in copy.holders), None)
     is_template = "{{" in name
     if own is not None or (is_template and ".Service" in name):
         return own
+    has_restored = any(one.candidacy is Candidacy.RESTORED and one.node_id not in taken for one in unclaimed_copies(view, name))
     shared = [
         (other.slot != holder.slot, copy.key, copy)
         for copy in copies
         for other in copy.holders
-        if other.slot and other.service != holder.service and (other.slot == holder.slot or not is_template)
+        if other.slot and other.service != holder.service and (other.slot == holder.slot or not (is_template or has_restored))
     ]
     return min(shared, key=lambda one: one[:2])[2] if shared else None
 
