@@ -76,15 +76,23 @@ async def rollout_is_paused_manually(driver: ScenarioDriver) -> None:
 
 async def registry_fails_for_a_while(driver: ScenarioDriver) -> None:
     """Let all pulls fail during a release, which must wait. Then let one node's fail, which a replica must leave."""
+
+    def overload(is_overloaded: bool) -> None:
+        for node in driver.cluster.nodes:
+            node.host.registry_is_overloaded = is_overloaded
+
     await driver.deploy(a_service())
-    for node in driver.cluster.nodes:
-        node.host.registry_is_overloaded = True
+    overload(True)
     await driver.start_deploy(a_service(image="img:v2"))
     await asyncio.sleep(120.0)
     if driver.rollout is not RolloutState.UPDATING or not driver.tasks_in(TaskState.RUNNING):
         raise Violation("the release did not wait for the registry")
-    driver.crash(driver.tasks_in(TaskState.RUNNING)[0])
-    driver.other_node(driver.tasks[-1]).host.registry_is_overloaded = False
+    overload(False)
+    await driver.cluster.wait_converged()
+    overload(True)
+    driver.crash(driver.running[0])
+    await asyncio.sleep(10.0)
+    driver.other_node(driver.tasks_in(TaskState.PREPARING)[0]).host.registry_is_overloaded = False
     await driver.cluster.wait_converged()
 
 

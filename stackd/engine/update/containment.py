@@ -32,6 +32,8 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
         return own
     if rollout.state is not RolloutState.UPDATING or version.is_unproven:
         return slots
+    if any(one.replaces == task.id and is_live(one) for one in slots.draft.tasks_without_image()):
+        return own  # the replica would be down for as long as the pull fails
     is_first_batch = rollout.done <= len(rollout.failed) + len(rollout.not_before)  # it lasts until its delay has passed
     may_fail = is_first_batch and slots.service.settings.update.failure_action is not FailureAction.CONTINUE
     if is_moving:

@@ -79,3 +79,17 @@ def test_only_an_image_that_has_not_worked_yet_is_untried():
     cluster.settle()
     cluster.run(a_spec("v2"))
     assert untried() == [False, True]
+
+
+def test_interrupted_replica_restarts_with_its_old_version_while_the_new_image_cannot_be_pulled():
+    cluster = running()
+    cluster.run(a_spec("v2"))
+    old, new = cluster.live()
+    cluster.report(new, TaskState.PREPARING, lacks_image=True)
+    cluster.report(old, TaskState.FAILED, is_interrupted=True)
+    cluster.report(new, TaskState.SHUTDOWN)
+    again = next(task for task in cluster.live() if task.spec == old.spec)
+    cluster.report(again, TaskState.RUNNING)
+    assert (again.desired, cluster.images()) == (TaskState.RUNNING, ["v1"])
+    cluster.settle()
+    assert cluster.images() == ["v2"]
