@@ -37,9 +37,12 @@ class Migrations(Check):
             )
 
     def node_left(self, node):
-        self._evicted += [one for one in self.world.processes() if one.node == node and one.exit_code is None]
+        if self.exempt(node in self.run.lost, "A migration stops if its node is lost"):
+            self._evicted += [one for one in self.world.processes() if one.node == node and one.exit_code is None]
 
     def exited(self, process):
-        is_evicted = self.exempt(process in self._evicted or process.node in self.run.away, "A migration stops if its node is")
+        is_evicted = self.exempt(
+            process in self._evicted or process.node in self.run.lost, "A migration stops if its node is lost"
+        )
         if process.role == "migrate" and process.stack in (STACK, f"{STACK}-{STAGING}") and not is_evicted:
             self.require(process.exit_code != STOPPED, "a migration is interrupted", process)

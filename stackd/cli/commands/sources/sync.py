@@ -43,7 +43,7 @@ _REVISION = 12
     )
 )
 @click.argument("source", default="")
-@click.option("--approve-prune", is_flag=True, help="Approve the stack removals that are waiting for confirmation.")
+@click.option("--approve-prune", is_flag=True, help="Approve the removals and other losses that are held back.")
 @click.option("--adopt", is_flag=True, help="Take over stacks that were deployed manually or by another git source.")
 @click.option(
     "--abandon-volume",
