@@ -28,7 +28,7 @@ def a_release(version: int, migration: str = MIGRATED) -> tuple[ServiceSpec, Ser
 
 
 async def node_is_drained_while_release_waits(driver: ScenarioDriver) -> None:
-    """Drain a node while a new version of a service waits for its database migration job.
+    """Force a drain while a new version of a service waits for its database migration job.
 
     Tasks that move or fail meanwhile must be replaced with the old version. The next deployment supersedes the waiting one.
     """
@@ -36,7 +36,9 @@ async def node_is_drained_while_release_waits(driver: ScenarioDriver) -> None:
     before = driver.service.spec
     await driver.start_deploy(*a_release(2, HANGING))
     left, _ = driver.running
-    await driver.set_availability(left, Availability.DRAIN)
+    await driver.cluster.submit(
+        UpdateNode(id=left.node_id, availability=Availability.DRAIN, forces_drain=True, principal=SYSTEM)
+    )
     await driver.until(lambda: all(task.node_id != left.node_id for task in driver.running), "the task has moved")
     driver.crash(driver.running[0])
     await asyncio.sleep(20.0)
