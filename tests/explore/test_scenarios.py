@@ -37,6 +37,13 @@ SCENARIOS = {
     "declared cut-target rebuild-from-git": "an unreachable target never counts as an empty one",
     "migrated undo +break-data": "a revert doesn't return to a release whose data was rolled back",
     "data lose-disk restore back-up reset-disk": "a database starts on no empty or reset disk",
+    "web.docker.start-first late-crash": "a health check doesn't let start-first stop a replica before the proof",
+    "web.no-check crash": "without a health check, a crash within the monitor period costs one replica",
+    "web.delay.rollback slow-crash": "an update doesn't continue while its new replicas crash",
+    "web outage 11+scale-up": "a service that has crashed many times converges soon after it recovers",
+    "web.revert.apply crash good git-revert": "the retry of a bad file doesn't revert past the hotfix",
+    "web long-history rollback": "many bad releases don't erase the one that worked",
+    "web crash stack-rollback": "the rollback of a stack doesn't count as the success of its commit",
 }
 
 
