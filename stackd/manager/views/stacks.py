@@ -86,7 +86,9 @@ def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     if (source := view.sources.get(stack.owner.source)) and any(hold.stack == stack.name for hold in source.held_stacks):
         return "out-of-sync"
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
-        is_skipped = any(one.stack and (one.stack == stack.name or one.path == stack.owner.file) for one in status.skipped)
+        # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
+        files = (one.path for one in status.skipped if one.stack and one.stack not in view.stacks)
+        is_skipped = any(one.stack == stack.name for one in status.skipped) or stack.owner.file in files
         return "error" if is_skipped else "synced"
     return "error" if status is not None and status.error else "synced"
 

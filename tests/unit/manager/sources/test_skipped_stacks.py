@@ -135,3 +135,16 @@ def test_port_clash_between_two_new_stacks_skips_only_the_second(tmp_path):
         assert repository.images().keys() == {"a_app", "c_app"}
 
     play(story)
+
+
+def test_stack_stays_synced_when_another_with_the_same_base_file_is_skipped(tmp_path):
+    async def story(manager):
+        repository = await following(manager)
+        settings = "on_error: skip-stack\nstacks: {a: {files: [base.yml, a.yml]}, b: {files: [base.yml, b.yml]}}"
+        files = {".stackd.yaml": settings, "base.yml": stack("base"), "a.yml": stack("a:1"), "b.yml": stack("b:1")}
+        await push(repository, tmp_path, "one", files)
+        with pytest.raises(StackdError, match="skipped stack b"):
+            await push(repository, tmp_path, "two", {"b.yml": "services: ["})
+        assert [stack_view(manager.view, manager.view.stacks[name]).sync for name in "ab"] == ["synced", "error"]
+
+    play(story)
