@@ -49,7 +49,7 @@ from stackd.engine.state.volume_copies import (
 
 
 class _Loss(IntEnum):
-    """Why a replica can't use its copy of a volume, from the most to the least recoverable."""
+    """The reason why a replica can't use its copy of a volume, from the most to the least recoverable."""
 
     NONE = auto()
     NODE_INACTIVE = auto()
