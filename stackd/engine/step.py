@@ -135,10 +135,13 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
         run_stage("volumes", partial(delete_discarded_volumes, draft))
+        releases = len(draft.releases)
         run_stage("releases", partial(store_implied_releases, draft))
+        has_new_releases = len(draft.releases) > releases
         run_stage("content", lambda: reaper.collect_content(draft, needed_revisions(draft)))
-        if any(not row.manifests for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at):
-            run_stage("revisions", partial(finish_revisions, draft, dirty))  # losing its definitions may end a revision
+        rolling = (row for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at)
+        if has_new_releases or any(not row.manifests for row in rolling):  # losing its definitions may end a revision
+            run_stage("revisions", partial(finish_revisions, draft, dirty))
         run_stage("history", partial(trim_revisions, draft))
     run_stage("networks", partial(release_unused, draft))
     transaction, rest = draft.transaction(), _deferred_work(draft)
