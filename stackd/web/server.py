@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
+from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import HISTORY, INSPECT, WHO, HistoryRequest, NameRequest
 from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
@@ -83,6 +84,7 @@ class DashboardApp:
             Route("GET", "/{home}/usage", self._usage),
             Route("GET", "/{home}/why", self._why),
             Route("GET", "/{home}/history", self._history),
+            Route("GET", "/{home}/releases", self._releases),
             Route("GET", "/{home}/definition", self._definition),
             Route("GET", "/{home}/urls", self._urls),
             Route("GET", "/{home}/plan", self._plan),
@@ -166,6 +168,10 @@ class DashboardApp:
     async def _history(self, request: Request, home: str) -> Response:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters
         return await _call_as_json(session, HISTORY, HistoryRequest(source=given.get("source", ""), passed=True))
+
+    async def _releases(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        return await _call_as_json(session, RELEASES, ReleasesRequest(stack=given.get("stack", "")))
 
     async def _definition(self, request: Request, home: str) -> Response:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters

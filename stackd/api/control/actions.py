@@ -25,11 +25,13 @@ class Action(enum.StrEnum):
     ROLLBACK_REVISION = "revision"
     DRAIN = "drain"
     ACTIVATE = "activate"
+    ROLLBACK_STACK = "release"
 
 
 class ActionRequest(Message, frozen=True, kw_only=True):
     """An action and its object. A restart, stop or start can name a whole `stack` instead of a `service`. Services are changed
-    as with `--override`. To run the action, `plan` must be the digest of its plan.
+    as with `--override`. To run the action, `plan` must be the digest of its plan. For the rollback of a stack, `revision` is
+    the number of a release.
     """
 
     action: Action
@@ -52,6 +54,8 @@ def _targets(request: ActionRequest) -> Targets:
             return Targets(sources=(request.source,))
         case Action.PRUNE | Action.RESUME_SOURCE | Action.ROLLBACK_REVISION:
             return Targets(refused="prune, resume or roll back a whole source")
+        case Action.ROLLBACK_STACK:
+            return Targets(stacks=(request.stack,))
         case Action.DRAIN | Action.ACTIVATE:
             return Targets(refused="change a node")
         case _:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
 from stackd.api.control.plans import CommandPlan, PlanSourceRequest
+from stackd.api.control.releases import RollbackStackRequest
 from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
 from stackd.api.control.service import SyncRequest
 from stackd.api.rpc.method import Caller, Empty
@@ -19,6 +20,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.engine.admit.inputs import (
+    DeployRevision,
     ForceUpdate,
     Input,
     PauseService,
@@ -42,6 +44,7 @@ from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
+from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
 from stackd.manager.sources.handlers import check_may_resume
@@ -68,6 +71,7 @@ class ActionHandlers:
         self._planner = planner
         self._sources = sources
         self._revisions = revisions
+        self._releases = ReleaseHandlers(writer, revisions)
 
     @handles(PLAN_ACTION)
     async def plan(self, request: ActionRequest, caller: Caller) -> CommandPlan:
@@ -92,7 +96,13 @@ class ActionHandlers:
             case Action.RESUME_SOURCE:
                 return await self._plan_resumption(request.source, caller)
             case Action.ROLLBACK_REVISION:
-                return self._plan_rollback(RollbackRevisionRequest(revision=request.revision, source=request.source), caller)
+                whole = RollbackRevisionRequest(revision=request.revision, source=request.source)
+                return self._plan_rollback(
+                    self._revisions.preview(whole), rollback_command(view, plan_rollback(view, whole)), caller
+                )
+            case Action.ROLLBACK_STACK:
+                rollback = plan_stack_rollback(view, RollbackStackRequest(stack=request.stack, to=request.revision))
+                return self._plan_rollback(self._releases.preview(rollback), rollback.command, caller)
             case Action.DRAIN | Action.ACTIVATE:
                 if caller.role is not UserRole.ADMIN:
                     raise Refused("api.access.denied", f"only an admin may {request.action} a node")
@@ -112,13 +122,11 @@ class ActionHandlers:
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
         return _Planned(plan, partial(writer.execute, *commands))
 
-    def _plan_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> _Planned:
-        view, preview = self._writer.view, self._revisions.preview(request)
+    def _plan_rollback(self, preview: RollbackPreview, command: DeployRevision, caller: Caller) -> _Planned:
         target, lines = preview.target, tuple(_rollback_lines(preview))
-        precondition = Precondition.of(view, Subject(source=target.source, stacks=target.stacks))
+        precondition = Precondition.of(self._writer.view, Subject(source=command.source, stacks=target.stacks))
         plan = CommandPlan(lines=lines, digest=effect_digest(target.id, preview.latest, lines))
-        rollback = plan_rollback(view, request)
-        command = replace(rollback_command(view, rollback), principal=caller.principal, role=caller.role)
+        command = replace(command, principal=caller.principal, role=caller.role)
 
         async def write() -> None:
             await self._revisions.fetch_contents(command.stacks)

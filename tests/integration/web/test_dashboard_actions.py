@@ -11,6 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.engine.state.values import Role
@@ -209,6 +210,16 @@ def test_service_actions_do_what_their_plans_say(team, user):
     team.node.until(lambda services: services["shop_web"].rollout.done == 1, "the update is half done")
     team.act(WEB, "Pause", "paused", lambda web: web.rollout.state == "paused")
     team.act(WEB, "Resume", "1 started, 1 stopped", lambda web: web.rollout.state != "paused")
+
+
+def test_limited_deployer_rolls_a_stack_back_to_a_release_and_retries(team):
+    team.release("app:5")
+    number = team.call(RELEASES, ReleasesRequest(stack="shop")).items[0].number
+    team.release("app:6")
+    team.become("limited")
+    team.act("stack/shop", f"Roll back to {number}…", "app:6 -> app:5", lambda web: web.image == "app:5" and web.converged)
+    team.browser.wait_for(f"back to release {number}")
+    team.act("stack/shop", f"Retry {number + 1}…", "app:5 -> app:6", lambda web: web.image == "app:6" and web.converged)
 
 
 def test_source_and_node_actions_do_what_their_plans_say(team):

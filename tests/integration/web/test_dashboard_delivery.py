@@ -148,6 +148,17 @@ def test_deployment_and_stack_pages_show_the_failure_the_commit_and_the_dependen
         browser.wait_for("To sign in")
 
 
+def test_grid_shows_the_running_versions_and_a_stack_lists_its_releases(browser):
+    cluster = a_cluster(8)
+    deploy(cluster, "staging", TOOLS, {"blog-staging": [("web", a_spec("example.com:5000/team/app:2"), settings(2))]})
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Stacks")
+        assert browser.run(TEXTS % ".stacks tr:nth-child(2) .images") == ["app:2", "app:1"]
+        browser.visit("stack/blog-staging", "Roll back to 1")
+        assert browser.run(TEXTS % ".releases .images") == ["app:2", "app:1"]
+        assert browser.console == []
+
+
 def test_sources_say_what_a_commit_waits_for(browser):
     cluster = a_cluster(8)
     cluster.put(replace(cluster.view.sources.get("production"), after_time_ns=HOUR))

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
+from stackd.api.control.releases import RELEASES, ReleaseList
 from stackd.api.control.service import HISTORY, LOGS, SCALE, WHO, LogsRequest, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
 from stackd.api.control.stats import STATS_HISTORY, StatsHistory
@@ -34,6 +35,7 @@ from stackd.manager.core.lookup import find_node
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.releases import release_views
 from stackd.manager.views.revisions import history
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
@@ -116,6 +118,10 @@ class DashboardServer:
     @handles(HISTORY)
     async def history(self, request, caller):
         return Revisions(items=history(self.view, request.source, passed=request.passed))
+
+    @handles(RELEASES)
+    async def releases(self, request, caller):
+        return ReleaseList(items=release_views(self.view, request.stack))
 
     @handles(URLS)
     async def urls(self, request, caller):

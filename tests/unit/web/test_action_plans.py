@@ -36,6 +36,7 @@ PLANS = {
     "follow": "app:2",
     "approve": "app:3",
     "revision": "~ shop_web image: app:2 -> app:1",
+    "release": "~ shop_web image: app:2 -> app:1",
     "drain": "tasks: 0 started, 1 stopped",
     "activate": "tasks: 1 started, 0 stopped",
 }
@@ -87,6 +88,8 @@ class Dashboard:
             await source.add(needs_approval=True)
             await source.sync()
             self.params = replace(self.params, commit=(await source.snapshot()).label)
+        if action == "release":
+            self.params = ActionParams(stack="shop", commit="1")
         if action == "run":
             self.params = replace(self.params, service="shop_report")
         return self

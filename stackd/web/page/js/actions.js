@@ -50,6 +50,13 @@ const ACTIONS = {
     title: ({ commit }) => `Roll back to ${shortHash(commit)}?`,
     note: 'Each changed stack stays at that revision until its definition changes in its source.',
   },
+  release: {
+    label: 'Deploy this release',
+    role: 'deployer',
+    cli: ({ stack, id }) => `stackd rollback ${stack} --to ${id}`,
+    title: ({ stack, id }) => `Return ${stack} to release ${id}?`,
+    note: 'The data in volumes is not rolled back.',
+  },
   restart: {
     label: 'Restart…',
     role: 'deployer',

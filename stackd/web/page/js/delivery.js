@@ -3,7 +3,7 @@
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
 import { filterMenus, sourcePasses, stackPasses } from './filters.js';
-import { ago, badge, duration, labelled, revisionOf, showAllButton, squares } from './format.js';
+import { ago, badge, duration, imageTags, labelled, revisionOf, showAllButton, squares } from './format.js';
 import { deploymentLink } from './links.js';
 import { slotsByService, state } from './store.js';
 
@@ -125,10 +125,18 @@ function baseName(stack) {
 
 const isUnwell = (stack) => stack.health === 'failed' || stack.health === 'degraded';
 
+const runningTasks = (service) => [...(slotsByService.get(service.name)?.values() ?? [])].flat().filter((task) => task.state === 'running');
+
+/** Return the images that tasks really run, beginning with those of the services that changed last. */
+const runningImages = (services) =>
+  services
+    .toSorted((a, b) => b.spec_version - a.spec_version || a.name.localeCompare(b.name))
+    .flatMap((service) => runningTasks(service).map((task) => task.image));
+
 /** Return true if a service doesn't, or doesn't only, run what the commit of its stack defines. */
 const runsEarlierVersion = (stack, service) =>
   (stack.sync !== 'synced' && service.rollout?.state === 'rollback_completed') ||
-  [...(slotsByService.get(service.name)?.values() ?? [])].flat().some((task) => task.state === 'running' && !task.current);
+  runningTasks(service).some((task) => !task.current);
 
 export function stacksSection(ui) {
   const stacks = [...state.stacks.values()]
@@ -175,6 +183,7 @@ const stackCell = (stack, services) =>
       { key: stack.name },
       h('div.bar', {}, h('h3', {}, h('a', { href: '#/stack/' + stack.name }, stack.name)), deploymentLink({ source: stack.source, commit: stack.revision })),
       h('p', {}, badge(stack.health), stack.source && stack.sync !== 'synced' && badge(stack.sync), services.map((service) => squares(service))),
+      imageTags(runningImages(services)),
       services.some((service) => runsEarlierVersion(stack, service)) && h('p.muted.earlier', {}, 'An earlier version is running'),
     ),
   );

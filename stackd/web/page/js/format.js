@@ -46,6 +46,21 @@ export function tag(image) {
   return name.slice(name.lastIndexOf('/') + 1).split(':')[1] ?? (digest ? digest.slice(7, 19) : name);
 }
 
+const IMAGES_SHOWN = 3;
+
+/** Render the first of several images, each once and without its registry. Tooltips have the rest. */
+export function imageTags(images) {
+  const short = (image) => image.slice(image.lastIndexOf('/') + 1).replace(/(:.*)@.*|(@)sha256:(.{12}).*/, '$1$2$3');
+  const all = [...new Map(images.map((image) => [short(image), image]))],
+    more = all.slice(IMAGES_SHOWN);
+  return h(
+    'span.images',
+    {},
+    all.slice(0, IMAGES_SHOWN).map(([text, title]) => h('code', { title }, text)),
+    more.length > 0 && h('span.muted', { title: more.map(([text]) => text).join(', ') }, `and ${more.length} more`),
+  );
+}
+
 export const plural = (count, one, many = one + 's') => `${count} ${count === 1 ? one : many}`;
 export const unscopedName = (service) =>
   service.name.startsWith(service.stack + '_') ? service.name.slice(service.stack.length + 1) : service.name;

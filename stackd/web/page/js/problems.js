@@ -46,7 +46,7 @@ export function failedReleases() {
     .filter((revision) => !revision.back_from)
     .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
   const latest = new Map();
-  for (const revision of attempts) for (const stack of revision.stacks) if (!latest.has(stack)) latest.set(stack, revision);
+  for (const revision of attempts) for (const stack of revision.changed ?? revision.stacks) if (!latest.has(stack)) latest.set(stack, revision);
   const current = new Set([...state.stacks.keys()].map((stack) => latest.get(stack)));
   return attempts.filter((revision) => current.has(revision) && ['failed', 'rolled_back'].includes(revision.result));
 }

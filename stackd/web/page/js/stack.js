@@ -9,6 +9,7 @@ import { logPane } from './logs.js';
 import { routeTable } from './names.js';
 import { rollout } from './overview.js';
 import { field, isRolling, problemSection } from './problems.js';
+import { releasesSection } from './releases.js';
 import { loaded } from './requests.js';
 import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
@@ -89,6 +90,7 @@ export function stackView(ui, name, only) {
       ),
     problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
     !only && topology(shown, routes, volumes),
+    !only && releasesSection(ui, stack, shown),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
     !only && stack.rehearsals?.length > 0 && rehearsals(stack.rehearsals),
