@@ -38,7 +38,7 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
         return OVERTAKEN
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
-        message = f"{wanted.stack} was rolled back to {rollback.label[:8]}{f': {cause.message}' if cause else ''}"
+        message = f"rolled back to {rollback.label[:8]} in {wanted.stack}{f': {cause.message}' if cause else ''}"
         return Finding(CommitState.ROLLED_BACK, message, _evidence(view, wanted))
     if as_it_runs and not wanted.replaced_at and state is not RevisionState.ROLLED_BACK:
         present = release_result(view, wanted)
