@@ -27,7 +27,7 @@ def descends_from(graph: CommitGraph, later: str, commit: str) -> bool:
 
 
 class Inheritance(NamedTuple):
-    """What a descendant has of a commit. `lost` are the stacks in which it lacks one of the commit's changes, or None if errors
+    """A descendant's part of a commit. `lost` are the stacks in which it lacks one of the commit's changes, or None if errors
     hide that. `removed` are those that the commit removed.
     """
 

@@ -37,7 +37,7 @@ class RolloutError(StackdError):
 
     problems: tuple[ProblemView, ...] = ()
     evidence: tuple[EvidenceView, ...] = ()
-    """What the history has kept of the failed tasks."""
+    """The failed tasks, as the history has kept them."""
     log_quote: str = ""
     """The end of the log, which was printed already. JSON adds it to the message, because programs read nothing else."""
 

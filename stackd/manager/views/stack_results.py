@@ -1,4 +1,4 @@
-"""What has become of the definition that a commit gave to one stack, read from that stack's releases alone. No I/O."""
+"""The result of the definition that a commit gave to one stack, read from that stack's releases alone. No I/O."""
 
 from __future__ import annotations
 
