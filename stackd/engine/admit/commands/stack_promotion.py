@@ -77,6 +77,6 @@ def stack_approvers(view: View, given: DeployRevision) -> str:
 
 def record_hotfix(draft: Draft, source: Source, given: DeployRevision) -> None:
     """Take the stacks of a hotfix out of promotion, which would undo it."""
-    for name in (one.removesuffix(source.suffix) for one in given.stack_names if one not in given.left):
+    for name in (one.removesuffix(source.suffix) for one in given.stack_names if not given.leaves(one)):
         row = draft.candidates.get(candidate_key(source.name, name)) or Candidate(source=source.name, stack=name)
         draft.put(replace(row, hotfix=given.label, approval=None))
