@@ -6,6 +6,7 @@ import contextlib
 
 import click
 
+from stackd.api.control.commits import CommitResultRequest, CommitState
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.control.sources import APPROVE_SOURCE, DEPLOY_HOTFIX, SOURCES, ApproveSourceRequest, HotfixRequest
@@ -21,6 +22,8 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document, format_details
 from stackd.cli.render.plan import plan_text
+from stackd.cli.wait.commit import CommitWait
+from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import wait_for_sources
 
 _REVISION = 12
@@ -109,11 +112,42 @@ def approve(
                 APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
             )
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
-        daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
-        if not detach:
-            wait_for_sources(daemon, invocation, one.name, earlier, timeout)
+        if one.promotes_stacks:
+            _poll(daemon, one.name)
+            if not detach:
+                approved = CommitResultRequest(source=one.name, commit=waiting, stacks=_approved_stacks(one, stacks, now=now))
+                _wait_for_stacks(daemon, invocation, approved, timeout)
+        else:
+            daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
+            if not detach:
+                wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _poll(daemon: Daemon, source: str) -> None:
+    """Make a source look for news. Its error is only a warning, because it may be that of another stack."""
+    try:
+        daemon.call(SYNC, SyncRequest(source=source, only_news=True))
+    except StackdError as error:
+        click.echo(f"warning: source {source}: {error.message}", err=True)
+
+
+def _approved_stacks(source: SourceView, named: tuple[str, ...], *, now: bool) -> tuple[str, ...]:
+    """Return the `named` stacks with their suffix, or else the waiting ones that an approval lets through."""
+    if named:
+        return tuple(name.removesuffix(source.suffix) + source.suffix for name in named)
+    passing = ("", "linked", "healthy") if now else ("", "linked")
+    return tuple(one.stack for one in source.waits if one.stack and one.trial in passing)
+
+
+def _wait_for_stacks(daemon: Daemon, invocation: Invocation, request: CommitResultRequest, timeout: Duration) -> None:
+    waiting = CommitWait(daemon, request)
+    try:
+        waiting.run(create_display(invocation), timeout)
+    except Refused:
+        if waiting.result.state is not CommitState.BLOCKED:  # the approval stands, and the status shows the next gate
+            raise
 
 
 def _select_commit(daemon: Daemon, source: SourceView, prefix: str, *, now: bool) -> str:
@@ -197,8 +231,7 @@ def _find_promoting_source(daemon: Daemon, name: str) -> SourceView:
     if len(found) > 1:
         names = ", ".join(one.name for one in found)
         raise Refused("source.several_wait", f"several sources promote stacks: {names}", hint="specify the source to approve")
-    with contextlib.suppress(StackdError):  # the plan shows the errors that concern the chosen stacks
-        daemon.call(SYNC, SyncRequest(source=found[0].name, only_news=True))
+    _poll(daemon, found[0].name)
     return found[0]
 
 
