@@ -192,7 +192,7 @@ class SourceRunner:
         """The commit ID (or directory digest) of which nothing has been deployed yet, because all its changes wait for approval
         or for an allowed time of day.
         """
-        self._granted: tuple[bool, bool, Collection[str]] = (False, False, ())
+        self._granted: tuple[bool, bool, bool, Collection[str]] = (False, False, False, ())
         """The options of `sync_now`, which still apply when the image that their commit waits for arrives."""
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
@@ -238,6 +238,7 @@ class SourceRunner:
         *,
         approve_prune: bool = False,
         adopt: bool = False,
+        takes_volumes: bool = False,
         force: bool = True,
         abandoned: Collection[str] = (),
         precondition: Precondition | None = None,
@@ -249,7 +250,14 @@ class SourceRunner:
         meanwhile, or StalePlan if `precondition` doesn't hold.
         """
         poll = asyncio.ensure_future(
-            self._poll(force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned, precondition=precondition)
+            self._poll(
+                force=force,
+                approve_prune=approve_prune,
+                adopt=adopt,
+                takes_volumes=takes_volumes,
+                abandoned=abandoned,
+                precondition=precondition,
+            )
         )
         self._requested_polls.add(poll)
         try:
@@ -268,6 +276,7 @@ class SourceRunner:
         force: bool = False,
         approve_prune: bool = False,
         adopt: bool = False,
+        takes_volumes: bool = False,
         abandoned: Collection[str] = (),
         precondition: Precondition | None = None,
     ) -> StackdError | None:
@@ -284,10 +293,10 @@ class SourceRunner:
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
                 if self._awaits_image() and is_known and not (approve_prune or adopt or abandoned):
-                    approve_prune, adopt, abandoned = self._granted
-                self._granted = approve_prune, adopt, abandoned
+                    approve_prune, adopt, takes_volumes, abandoned = self._granted
+                self._granted = approve_prune, adopt, takes_volumes, abandoned
                 decision = await self._propose(
-                    snapshot,
+                    replace(snapshot, takes_volumes=True) if takes_volumes else snapshot,
                     force=force,
                     approve_prune=approve_prune,
                     adopt=adopt,
@@ -296,7 +305,7 @@ class SourceRunner:
                 )
                 error = skipped_error(self._broken) if self._broken else None
             except StalePlan as stale:  # not a fault of the commit, so it isn't reported
-                self._granted = (False, False, ())
+                self._granted = (False, False, False, ())
                 return stale
             except StackdError as exc:
                 error = exc
@@ -472,6 +481,7 @@ class SourceRunners:
         *,
         approve_prune: bool,
         adopt: bool = False,
+        takes_volumes: bool = False,
         force: bool = True,
         abandoned: Collection[str] = (),
         precondition: Precondition | None = None,
@@ -487,7 +497,12 @@ class SourceRunners:
         for runner in [self._runners[source]] if source else list(self._runners.values()):
             try:
                 await runner.sync_now(
-                    approve_prune=approve_prune, adopt=adopt, force=force, abandoned=abandoned, precondition=precondition
+                    approve_prune=approve_prune,
+                    adopt=adopt,
+                    takes_volumes=takes_volumes,
+                    force=force,
+                    abandoned=abandoned,
+                    precondition=precondition,
                 )
             except StackdError as error:
                 errors.append(error)

@@ -51,6 +51,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
     - `only`: if set, all other stacks stay as they are. With `is_hotfix`, these pass no gate.
+    - `takes_volumes`: as in `DeployRevision`.
     - `gate_state`: changes when stacks of the same commit may have stopped waiting.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
@@ -82,6 +83,7 @@ class SourceSnapshot:
     accepts_losses: bool = False
     only: frozenset[str] | None = None
     is_hotfix: bool = False
+    takes_volumes: bool = False
     gate_state: object = None
     descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()

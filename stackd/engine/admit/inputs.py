@@ -130,6 +130,8 @@ class DeployRevision(Record):
     """If its source takes stacks one by one, those that it takes now, without their suffix."""
     hotfix_by: Annotated[str, since(8)] = ""
     """For a hotfix, the user who deploys it."""
+    takes_volumes: bool = False
+    """An admin adopts the stacks, so each gets the unused volumes with its name that another source has left."""
     held: Annotated[tuple[str, ...], since(8)] = ()
     is_partial: Annotated[bool, since(8)] = False
 

@@ -27,6 +27,7 @@ class SourceControl(Protocol):
         *,
         approve_prune: bool,
         adopt: bool,
+        takes_volumes: bool = False,
         insist: bool,
         abandoned: tuple[str, ...] = (),
         precondition: Precondition | None = None,

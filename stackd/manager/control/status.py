@@ -16,6 +16,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
 )
 from stackd.engine.state.store import View
+from stackd.engine.state.values import UserRole
 from stackd.manager import views
 from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.control.audit import requested_events, sync_actions
@@ -117,6 +118,7 @@ class StatusHandlers:
                 request.source,
                 approve_prune=request.approve_prune,
                 adopt=request.adopt,
+                takes_volumes=request.adopt and caller.role is UserRole.ADMIN,
                 insist=not request.only_news,
                 abandoned=request.abandon_volumes,
             )

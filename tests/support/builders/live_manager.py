@@ -78,6 +78,7 @@ class MemorySources:
         *,
         approve_prune: bool,
         adopt: bool,
+        takes_volumes: bool = False,
         insist: bool,
         abandoned: tuple[str, ...] = (),
         precondition: Precondition | None = None,

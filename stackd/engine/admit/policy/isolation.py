@@ -202,11 +202,13 @@ class _Owners:
         self._leaving = Claims(view, (row for row in others if row.removing and row.stack in view.stacks))
         self._pruned = {stack for stack in stacks if stack and stack not in view.stacks}
 
-    def foreign_owner(self, claim: RouteClaim | VolumeClaim) -> str:
+    def foreign_owner(self, claim: RouteClaim | VolumeClaim, *, takes_volumes: bool = False) -> str:
         """Describe the other GitOps source that owns the claimed volume or host name, or return ""."""
         view = self._view
         if (holder := self._foreign_holder(claim)) is not None:
             return describe_source(source_of(view, holder)) + (f' (stack "{holder}")' if holder else "")
+        if takes_volumes and isinstance(claim, VolumeClaim) and namesake_stack(view, claim) == claim.stack:
+            return ""
         is_unused = isinstance(claim, VolumeClaim) and not any(self._claims.on_volume(claim.name))
         former = former_source(view, claim.name) if isinstance(claim, VolumeClaim) and is_unused else ""
         return f"{describe_source(former)} (a removed service)" if former not in ("", source_of(view, claim.stack)) else ""
@@ -232,10 +234,11 @@ class _Owners:
 
 
 def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[RouteClaim | VolumeClaim]) -> None:
+    takes_volumes = isinstance(given, DeployRevision) and given.takes_volumes
     violations = tuple(
         _violation(claim, owner)
         for claim in new
-        if not _may_share(view, given, claim.stack) and (owner := owners.foreign_owner(claim))
+        if not _may_share(view, given, claim.stack) and (owner := owners.foreign_owner(claim, takes_volumes=takes_volumes))
     )
     if violations:
         first, more = violations[0], len(violations) - 1

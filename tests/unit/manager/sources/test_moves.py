@@ -39,10 +39,14 @@ def test_moved_stack_keeps_its_tasks_until_and_after_its_adoption():
     play(story)
 
 
-def test_source_of_another_repository_does_not_keep_a_stack_from_being_removed():
+def test_stack_that_moves_to_another_repository_is_removed_and_only_an_admin_adopts_its_volume():
     async def story(manager):
-        old, _ = await moved(manager, "https://git.example.org/other.git")
+        old, new = await moved(manager, "https://git.example.org/other.git")
         await old.push({})
         assert "shop" not in manager.view.stacks
+        with pytest.raises(StackdError, match="a removed service"):
+            await new.sync(adopt=True)
+        await new.sync(adopt=True, takes_volumes=True)
+        assert list(new.images()) == ["shop"]
 
     play(story)
