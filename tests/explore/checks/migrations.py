@@ -37,7 +37,7 @@ class Migrations(Check):
             )
 
     def node_left(self, node):
-        if self.exempt(node in self.run.lost, "A migration stops if its node is lost"):
+        if self.exempt(node not in self.run.drained, "A migration stops if its node is lost"):
             self._evicted += [one for one in self.world.processes() if one.node == node and one.exit_code is None]
 
     def exited(self, process):
