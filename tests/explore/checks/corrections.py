@@ -21,7 +21,8 @@ class Corrections(Check):
             self._due = None
 
     def node_left(self, node):
-        if self.exempt(any(one.node == node for one in self.run.running("migrate")), "its migration loses its node"):
+        has_migration = any(one.node == node for one in self.run.running("migrate"))
+        if self.exempt(has_migration and node not in self.run.drained, "its migration loses its node"):
             self._due = None
 
     def exited(self, process):
