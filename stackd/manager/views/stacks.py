@@ -54,7 +54,7 @@ def stack_view(
         name=stack.name,
         source=stack.owner.source,
         file=stack.owner.file,
-        revision=revision_label(view, stack.revision),
+        revision=_commit_of(view, stack),
         services=len(troubles),
         converged=not any(troubles) and not failed_updates,
         health=worst_health([health for health, _ in (*healths, *failed_updates)]),
@@ -66,6 +66,13 @@ def stack_view(
         preview=preview_view(view, stack),
         rehearsals=tuple(rehearsal_view(view, one) for one in (stack.data.drill, stack.data.trial) if one is not None),
     )
+
+
+def _commit_of(view: View, stack: Stack) -> str:
+    """Return the commit that last changed a stack. The revision of a stack's rollback has its source's commit instead."""
+    revision = view.revisions.get(stack.revision)
+    history = view.stored_releases(stack.name) if revision is not None and revision.is_partial else []
+    return history[-1].label if history else revision_label(view, stack.revision)
 
 
 def _message(troubles: Iterable[ServiceCondition | None]) -> str:

@@ -181,6 +181,7 @@ def test_rollback_that_holds_is_no_success_until_it_is_retried(tell):
         ours = await team.push(shop=app("app:2"))
         theirs = await team.push(blog=app("app:2"))
         await team.run("rollback shop --yes", 0)
+        assert next(iter(team.source.commits))[:12] in await team.run("status shop", 0)
         later, readme = await team.push(blog=app("app:3")), await team.push()
         for commit, code in ((ours, 6), (theirs, 0), (later, 0), (readme, 6)):
             await team.wait(commit, code)
