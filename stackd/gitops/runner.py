@@ -296,7 +296,7 @@ class SourceRunner:
                     approve_prune, adopt, takes_volumes, abandoned = self._granted
                 self._granted = approve_prune, adopt, takes_volumes, abandoned
                 decision = await self._propose(
-                    replace(snapshot, takes_volumes=True) if takes_volumes else snapshot,
+                    replace(snapshot, keeps_drift=not force, takes_volumes=takes_volumes),
                     force=force,
                     approve_prune=approve_prune,
                     adopt=adopt,

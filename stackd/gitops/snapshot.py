@@ -51,7 +51,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
     - `only`: if set, all other stacks stay as they are. With `is_hotfix`, these pass no gate.
-    - `takes_volumes`: as in `DeployRevision`.
+    - `keeps_drift`, `takes_volumes`: as in `DeployRevision`.
     - `gate_state`: changes when stacks of the same commit may have stopped waiting.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
@@ -84,6 +84,7 @@ class SourceSnapshot:
     only: frozenset[str] | None = None
     is_hotfix: bool = False
     takes_volumes: bool = False
+    keeps_drift: bool = False
     gate_state: object = None
     descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
@@ -105,6 +106,7 @@ class SourceSnapshot:
             stacks=tuple(one for one in self.stacks if one.spec.name in names),
             problems=(*self.problems, *(one.problem for one in self.broken if one.name in names)),
             broken=(),
+            keeps_drift=True,
             settings=replace(self.settings, skips_errors=False),
         )
 

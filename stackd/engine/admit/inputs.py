@@ -123,6 +123,8 @@ class DeployRevision(Record):
     fetch_ns: Duration = Duration(0)
     content: str = ""
     """The digest of what the commit says, if its source needs approvals."""
+    keeps_drift: bool = False
+    """Manual changes stay in the stacks whose definitions don't change."""
     repairs: RevisionId = RevisionId("")
     """If set, only manual changes to these stacks of that revision are undone."""
     promotes_stacks: Annotated[bool, since(8)] = False

@@ -21,10 +21,12 @@ from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.validation import validate
+from stackd.engine.state.definitions import has_drifted
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, RowChange
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Row
+from stackd.engine.state.release_history import current_release, definition_of
 from stackd.engine.state.values import PrincipalKind, StackKeys
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import ExternalKind
@@ -34,7 +36,43 @@ _CHANGED = ManifestDigest("")
 
 def effective_deployment(draft: Draft, given: DeployRevision) -> DeployRevision:
     """Return what is left to admit of a deploy command: the stacks that may change, with those that are held as they run."""
-    return without_held_stacks(draft, without_unchanged_stacks(draft, given))
+    return _without_drifted_stacks(draft, without_held_stacks(draft, without_unchanged_stacks(draft, given)))
+
+
+def _without_drifted_stacks(view: View, given: DeployRevision) -> DeployRevision:
+    """Leave out the stacks in which a commit would only undo manual changes. A new shared config or secret is a change."""
+    if not given.keeps_drift or given.all_stacks is None:
+        return given
+    renewed: set[str] = set()
+    for stack in given.stacks:
+        renewed.update(
+            one.name for one in stack.configs if (config := view.configs.get(one.name)) and config.digest != one.digest
+        )
+        renewed.update(
+            one.name for one in stack.secrets if (secret := view.secrets.get(one.name)) and secret.digest != one.digest
+        )
+    kept = {
+        stack.name: digest
+        for stack in given.stacks
+        if renewed.isdisjoint(one.name for one in stack.externals) and (digest := _digest_if_drifted(view, given, stack))
+    }
+    return replace(
+        given,
+        stacks=tuple(stack for stack in given.stacks if stack.name not in kept),
+        ignored_keys=tuple(one for one in given.ignored_keys if one.stack not in kept),
+        all_stacks=given.all_stacks | kept,
+    )
+
+
+def _digest_if_drifted(view: View, given: DeployRevision, stack: StackManifest) -> ManifestDigest:
+    """Return the digest of a stack's release if the stack was changed by hand and gets no other release, or else ""."""
+    present = view.stacks.get(stack.name)
+    if present is None or present.owner != stack.owner or not has_drifted(view, stack):
+        return _CHANGED
+    release = current_release(view, stack.name)
+    if release is None or (row := view.manifests.get(release.manifest)) is None:
+        return _CHANGED
+    return row.digest if given.leaves(stack.name) or definition_of(view, row.stack) == definition_of(view, stack) else _CHANGED
 
 
 def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:

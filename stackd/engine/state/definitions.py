@@ -28,6 +28,13 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     return is_same_spec(stored.spec, deployed.spec)
 
 
+def has_drifted(view: View, stack: StackManifest) -> bool:
+    """Return True if a service of a deployed stack was changed, added or removed by hand."""
+    services = [row for row in view.services_of_stack(stack.name) if not (row.removing or row.one_off)]
+    defined = {f"{stack.name}_{one.name}" for one in stack.services}
+    return any(row.override for row in services) or {row.name for row in services} != defined
+
+
 def as_running(view: View, stack: StackManifest) -> StackManifest:
     """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
     records this, so that it isn't judged by a release that no longer runs.

@@ -177,7 +177,7 @@ class ActionHandlers:
             request = replace(request, commit=promotion_of(view, source, self._writer.deadline_time()).commit)
             if not request.commit:
                 raise Refused("plan.refused", f"cannot sync {name}: no commit has passed {source.after} yet")
-        plan, deployment = await self._planner.plan_deployment(request, values=caller.sees_values)
+        plan, deployment = await self._planner.plan_deployment(request, values=caller.sees_values, is_sync=True)
         if plan.refused:
             raise Refused("plan.refused", plan.refused, hint=plan.refused_hint or None)
         assert plan.commit is not None

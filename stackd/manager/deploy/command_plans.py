@@ -78,4 +78,4 @@ def _changes(before: View, after: View, old: Service, new: Service) -> Iterator[
     if new.stop != old.stop:
         yield "is started" if new.stop is None else "stays stopped until it is started"
     if new.override and not old.override:
-        yield "the next commit or sync reverts this; to keep it, edit the stack file"
+        yield "a sync or the next change to the stack reverts this; to keep it, edit the stack file"

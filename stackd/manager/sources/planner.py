@@ -115,14 +115,18 @@ class SourcePlanner:
         return (await self.plan_deployment(request, values=values, preview=preview))[0]
 
     async def plan_deployment(
-        self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None
+        self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None, is_sync: bool = False
     ) -> tuple[PlanView, DeployRevision | None]:
-        """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed."""
+        """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed. A new commit
+        is planned as a poll deploys it, unless it `is_sync`, which also undoes all manual changes.
+        """
         source = self._source(request.source)
         if request.resumes:  # a hold outlasts a suspension
             source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
         preview = await self.read(request, preview)
-        snapshot = preview.snapshot
+        snapshot, latest = preview.snapshot, latest_revision(self._writer.view, source.name)
+        if not is_sync and latest is not None and latest.label != snapshot.label:
+            snapshot = replace_fields(snapshot, keeps_drift=True)
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
             plan, command = await self._plan(

@@ -6,8 +6,7 @@ from collections.abc import Container
 
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.definitions import as_running
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.definitions import as_running, has_drifted
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.sources.approvals import deployed_manifests
@@ -18,7 +17,7 @@ def repair_command(view: View, source: str, stacks: Container[str] | None = None
     They count as `left`, so no job runs and no release is retried.
     """
     deployed = (one for one in deployed_manifests(view, source).values() if stacks is None or one.name in stacks)
-    drifted = [one for one in deployed if _has_drifted(view, one)]
+    drifted = [one for one in deployed if has_drifted(view, one)]
     if not drifted or (latest := latest_revision(view, source)) is None:
         return None
     return DeployRevision(
@@ -29,9 +28,3 @@ def repair_command(view: View, source: str, stacks: Container[str] | None = None
         left=tuple(one.name for one in drifted),
         repairs=latest.id,
     )
-
-
-def _has_drifted(view: View, stack: StackManifest) -> bool:
-    services = [row for row in view.services_of_stack(stack.name) if not (row.removing or row.one_off)]
-    defined = {f"{stack.name}_{one.name}" for one in stack.services}
-    return any(row.override for row in services) or {row.name for row in services} != defined

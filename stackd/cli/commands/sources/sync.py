@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import click
 import msgspec
 
-from stackd.api.control.commits import SYNC_STACKS, CommitResultRequest, SyncStacksRequest
+from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultRequest, CommitState, SyncStacksRequest
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ProblemView, SourceView, StatusView
@@ -99,13 +99,27 @@ def sync(
             if stacks:
                 daemon.call(SYNC_STACKS, SyncStacksRequest(source=source, stacks=stacks))
             else:
-                sync_chain(daemon, request)
+                _sync_commit(daemon, request, (commit or "").lower())
             awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
             _wait_for_commit(daemon, invocation, awaited, timeout)
         elif wait:
             _sync_and_wait(daemon, invocation, request, timeout)
         else:
             _sync(daemon, invocation, request, yes=yes)
+
+
+def _sync_commit(daemon: Daemon, request: SyncRequest, commit: str) -> None:
+    """Look for a commit, and undo the manual changes to the stacks that decide its result."""
+    if request.approve_prune or request.adopt or request.abandon_volumes:
+        sync_chain(daemon, request)
+        return
+    sync_chain(daemon, SyncRequest(source=request.source, only_news=True))
+    with suppress(StackdError):  # the wait reports what concerns the commit
+        result = daemon.call(COMMIT_RESULT, CommitResultRequest(source=request.source, commit=commit))
+        if result.stacks:
+            daemon.call(SYNC_STACKS, SyncStacksRequest(source=request.source, stacks=result.stacks))
+        elif result.stacks is None or result.state is CommitState.SUPERSEDED:  # the whole source decides
+            daemon.call(SYNC, request)
 
 
 @contextmanager

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.commits import COMMIT_RESULT, CommitResultView, CommitState
+from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultView, CommitState, SyncStacksRequest
 from stackd.api.control.revisions import EvidenceView
+from stackd.api.control.service import SyncRequest
+from stackd.api.rpc.method import Empty
 from tests.support.fakes.control_service import a_revision
 
 
@@ -22,3 +24,13 @@ def test_log_of_a_failed_commit_is_taken_from_the_history_of_an_older_manager(st
     )
     ended = stackd("sync", "main", "--wait", "--commit", "abcdef0")
     assert (ended.code, ended.err.count("exit 1"), ended.err.count("no db")) == (6, 1, 1)
+
+
+def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
+    result = CommitResultView(commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("blog",))
+    stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
+    assert stackd("sync", "main", "--wait", "--commit", "abcdef0").code == 0
+    assert [one for one in stackd.control.requests if isinstance(one, SyncRequest | SyncStacksRequest)] == [
+        SyncRequest(source="main", only_news=True),
+        SyncStacksRequest(source="main", stacks=("blog",)),
+    ]
