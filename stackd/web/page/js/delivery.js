@@ -108,6 +108,11 @@ function gates(source) {
       promotion.until ? [' must stay healthy in ', promotion.after, until(promotion.until)] : `: ${promotion.state} in ${promotion.after}`,
     ],
     source.awaits && ['decision', link(source.awaits), ' needs approval'],
+    ...(waits.get('promotion') ?? []).map((wait) => [
+      ['healthy', 'rolling'].includes(wait.trial) ? 'progress' : 'warn',
+      `${wait.stack} waits: ${wait.message}`,
+      until(wait.until),
+    ]),
     waits.has('window') && ['idle', 'Waits for a deployment window', until(waits.get('window')[0].until)],
     waits.has('image') && ['progress', 'Waits for the image ', waits.get('image')[0].image],
     ...canariesOf(source).map(({ name, rollout: { canary } }) => [
