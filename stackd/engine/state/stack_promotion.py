@@ -19,7 +19,7 @@ from stackd.engine.state.view import View
 
 
 class Obstacle(NamedTuple):
-    """What keeps `stack` from being promoted. A healthy one passes at `until`."""
+    """The reason why `stack` isn't promoted. A healthy one passes at `until`."""
 
     stack: str
     state: TrialState

@@ -18,7 +18,7 @@ from stackd.manager.sources.promotion_gate import PromotionGate
 
 
 class Verdict(NamedTuple):
-    """What a commit's changes wait for. With `promote: stack`, the `promoted` stacks go now, and `report` must precede them."""
+    """The waits of a commit's changes. With `promote: stack`, the `promoted` stacks go now, and `report` must precede them."""
 
     waits: tuple[Wait, ...] = ()
     promoted: tuple[str, ...] | None = None
