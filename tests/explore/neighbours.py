@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
+from stackd.api.control.service import SYNC, SyncRequest
 from stackd.base.errors import StackdError
 from tests.explore.operations import accepted, deploy_files, operation, push
 from tests.explore.shapes import NEIGHBOUR, SOURCE, STAGING, Build, neighbour_files
@@ -30,7 +31,7 @@ async def _commit(run, files):
         await deploy_files(run, run.other_files, "--detach")
     else:
         push(run, run.release)
-        await run.world.sync(STAGING if run.shape.has_staging else SOURCE)
+        await run.world.call(SYNC, SyncRequest(source=STAGING if run.shape.has_staging else SOURCE, only_news=True))  # a poll
 
 
 async def release(run, kind):

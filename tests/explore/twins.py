@@ -18,7 +18,7 @@ from tests.explore.shapes import NEIGHBOUR, STACK
 STEP_SECONDS = 60
 """Enough for a release to pass staging, fail and be reverted. A run can't wait for a neighbour to settle."""
 
-HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback")
+HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
 
 def scenarios(events=EVENTS):

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import click
 import msgspec
 
-from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultRequest, CommitState, SyncStacksRequest
+from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultRequest, SyncStacksRequest
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ProblemView, SourceView, StatusView
@@ -109,7 +109,7 @@ def sync(
 
 
 def _sync_commit(daemon: Daemon, request: SyncRequest, commit: str) -> None:
-    """Look for a commit, and undo the manual changes to the stacks that decide its result."""
+    """Look for a commit, and undo the manual changes to the stacks that it changed."""
     if request.approve_prune or request.adopt or request.abandon_volumes:
         sync_chain(daemon, request)
         return
@@ -118,7 +118,7 @@ def _sync_commit(daemon: Daemon, request: SyncRequest, commit: str) -> None:
         result = daemon.call(COMMIT_RESULT, CommitResultRequest(source=request.source, commit=commit))
         if result.stacks:
             daemon.call(SYNC_STACKS, SyncStacksRequest(source=request.source, stacks=result.stacks))
-        elif result.stacks is None or result.state is CommitState.SUPERSEDED:  # the whole source decides
+        elif result.stacks is None:  # a manager before 1.2 can only repair the whole source
             daemon.call(SYNC, request)
 
 
