@@ -9,7 +9,7 @@ from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, is_live, node_matches
+from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.task_moves import drains_start_first
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
@@ -32,13 +32,20 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
         return own
     if rollout.state is not RolloutState.UPDATING or version.is_unproven:
         return slots
-    if any(one.replaces == task.id and is_live(one) for one in slots.draft.tasks_without_image()):
+    if _lacks_new_image(slots):
         return own  # the replica would be down for as long as the pull fails
     is_first_batch = rollout.done <= len(rollout.failed) + len(rollout.not_before)  # it lasts until its delay has passed
     may_fail = is_first_batch and slots.service.settings.update.failure_action is not FailureAction.CONTINUE
     if is_moving:
         return own if may_fail or drains_start_first(own) else slots
     return own if may_fail and _is_on_trial_elsewhere(slots, task) else slots
+
+
+def _lacks_new_image(slots: SlotSet) -> bool:
+    """Return True if a node is failing to pull the update's image, even for a task that was just withdrawn."""
+    view, service = slots.draft, slots.service
+    own = (one for one in view.tasks_without_image() if one.service_id == service.id)
+    return any(one.spec == service.spec and not is_lost(view, one) for one in own)
 
 
 def _is_on_trial_elsewhere(slots: SlotSet, task: Task) -> bool:

@@ -6,6 +6,7 @@ import enum
 from collections.abc import Iterable
 
 from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, stable_at
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
 from stackd.engine.state.model import Task
@@ -35,8 +36,17 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
         return Fitness.BROKEN
     is_trusted = is_proven(draft, service, task) and not consecutive_failures(draft, slot, task)
     if not is_ready(draft, task):
-        return Fitness.DOUBTFUL if is_trusted or state is TaskState.RUNNING else Fitness.BROKEN
+        may_serve = is_trusted or state is TaskState.RUNNING or _is_kept_back(slots, task)
+        return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN
     if is_trusted or (stable := stable_at(draft, service, slot, task)) <= draft.now:
         return Fitness.SERVING
     draft.wake(stable, service.id)
     return Fitness.DOUBTFUL
+
+
+def _is_kept_back(slots: SlotSet, task: Task) -> bool:
+    """Return True if `containment` has restarted a replica with its proven version, because the new one is in doubt."""
+    draft, service = slots.draft, slots.service
+    rollout = active_rollout(draft, service)
+    is_restarted = rollout is not None and task.created_at > rollout.started_at
+    return is_restarted and task.spec != service.spec and is_proven(draft, service, task)

@@ -5,7 +5,8 @@ import pytest
 from stackd.base.time import SECOND
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.stack import RestartPolicy, ServiceMode
+from stackd.engine.state.values import RolloutState
+from stackd.spec.stack import RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, once, settings
 
 
@@ -93,3 +94,39 @@ def test_interrupted_replica_restarts_with_its_old_version_while_the_new_image_c
     assert (again.desired, cluster.images()) == (TaskState.RUNNING, ["v1"])
     cluster.settle()
     assert cluster.images() == ["v2"]
+
+
+def fail_pulls(cluster, seconds):
+    """Act as the agents for some seconds: pulls of the newest version fail, and other tasks do as they are told."""
+    agents, cluster.alive = cluster.alive, set()
+    for _ in range(seconds):
+        for task in list(cluster.view.tasks.values()):
+            if task.spec == cluster.service().spec and task.desired <= TaskState.RUNNING:
+                cluster.report(task, TaskState.PREPARING, lacks_image=True)
+            elif cluster.view.status_of(task.id).state <= TaskState.RUNNING:
+                cluster.report(task, min(task.desired, TaskState.SHUTDOWN))
+        cluster.round(SECOND)
+    cluster.alive = agents
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize(("replicas", "crashing"), [(1, {1}), (4, {4}), (4, {1, 2, 3, 4})])
+@pytest.mark.parametrize("recovers", [True, False])
+def test_crashed_replica_restarts_with_its_old_version_while_the_new_image_cannot_be_pulled(
+    order, replicas, crashing, recovers
+):
+    wanted = settings(replicas, update=UpdateConfig(order=order, progress_deadline_ns=30 * SECOND))
+    cluster = running(a_spec(restart=RestartPolicy()), wanted)
+    cluster.run(a_spec("v2"), wanted)
+    fail_pulls(cluster, 2)
+    for _ in range(2):
+        for task in [task for task in cluster.running() if task.slot in crashing]:
+            cluster.report(task, TaskState.FAILED)
+        fail_pulls(cluster, 8)
+        assert cluster.images() == ["v1"] * replicas
+    if recovers:
+        cluster.settle()
+    else:
+        fail_pulls(cluster, 13)
+        assert cluster.view.rollouts.get(cluster.service().id).state is RolloutState.PAUSED
+    assert cluster.images() == ["v2" if recovers else "v1"] * replicas
