@@ -226,12 +226,18 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
 
 def _update_in_turn(slots: SlotSet, dirty: Dirty) -> None:
     """Advance a service's rolling update, unless that is a restart which has to wait."""
-    if restarting_dependencies(slots.draft, slots.service):
-        dirty.restarting.add(slots.service.id)
+    if _restart_waits(slots.draft, dirty, slots.service):
         return
     if is_restart_due(slots.draft, slots.service):
         slots.widen()
     update(slots)
+
+
+def _restart_waits(draft: Draft, dirty: Dirty, service: Service) -> bool:
+    """Return True if a service's restart must wait for its dependencies, and mark it as waiting then."""
+    if waits := bool(restarting_dependencies(draft, service)):
+        dirty.restarting.add(service.id)
+    return waits
 
 
 def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
@@ -268,7 +274,7 @@ def _reconcile_beside_canary(draft: Draft, dirty: Dirty, service: Service) -> No
     if may_create := _may_have_tasks(slots, dirty, service):
         _orchestrate(slots)
     suspend_update(slots)
-    fill_canary(draft, service, may_create=may_create)
+    fill_canary(draft, service, may_create=may_create and not _restart_waits(draft, dirty, service))
 
 
 def _advance_run(slots: SlotSet, dirty: Dirty) -> None:

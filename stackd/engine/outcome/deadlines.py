@@ -18,6 +18,7 @@ from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, takes_over_at
+from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
@@ -69,7 +70,7 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
     if rollout is None or not 0 < due <= draft.now:
         return False
     rollout, config = put_rollout(draft, rollout, progress_at=draft.now), update_config_of(service, rollout)
-    if has_excused_wait(draft, service):
+    if has_excused_wait(draft, service) or is_restart_due(draft, service):
         return False
     detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"
     if unfinished_canary(draft, service) is not None:

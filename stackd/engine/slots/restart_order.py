@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from stackd.engine.slots.canary_state import canary_tasks
 from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live
@@ -20,10 +21,11 @@ def restarting_dependencies(view: View, service: Service) -> list[Service]:
 
 
 def is_restart_due(view: View, service: Service) -> bool:
-    """Return True if a user has restarted a service, and its rolling update hasn't begun."""
-    rollout = view.rollouts.get(service.id)
-    if not _was_forced(view, service) or (rollout is not None and rollout.spec_version == service.spec_version):
+    """Return True if a user has restarted a service, and neither its rolling update nor a canary task has begun."""
+    if not _was_forced(view, service):
         return False
+    if (rollout := view.rollouts.get(service.id)) is not None and rollout.spec_version == service.spec_version:
+        return rollout.canary is not None and rollout.canary.has_tasks and not canary_tasks(view, service)
     return any(is_live(task) and task.spec != service.spec for task in view.each_task_of_service(service.id))
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from stackd.base.time import after
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
+from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
 from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
@@ -100,6 +101,8 @@ def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
     if may_create and len(tasks) < settings.tasks:
         slots = SlotSet(draft, service, None)
         for slot in _free_slots(slots)[: settings.tasks - len(tasks)]:
+            if is_restart_due(draft, service):  # the wait for its dependencies doesn't count toward the deadline
+                rollout = put_rollout(draft, rollout, progress_at=draft.now)
             tasks.append(
                 slots.create_task(slot.key, "started as a canary for the update", rollout=rollout.generation, is_canary=True)
             )

@@ -3,12 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, UpdateNode
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views import node_view
-from stackd.spec.stack import Dependency
+from stackd.spec.canary import CanarySettings
+from stackd.spec.stack import Dependency, UpdateConfig
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
@@ -91,3 +93,25 @@ def test_restart_waits_until_an_indirect_dependency_has_restarted(is_batch):
     cluster.alive.add("node1")
     cluster.settle()
     assert cluster.live() != before
+
+
+@pytest.mark.parametrize("seconds", range(20, 30, 2))
+def test_canary_of_a_restart_waits_for_its_dependency_and_then_gets_its_whole_deadline(seconds):
+    cluster, update = ToyCluster(2), UpdateConfig(progress_deadline_ns=10 * SECOND)
+    web = settings(update=update, canary=CanarySettings(), depends_on=(Dependency(service="db"),))
+    cluster.deploy(
+        ("db", a_spec(placement=on("node.hostname==host1")), settings()),
+        ("web", a_spec(placement=on("node.hostname==host2")), web),
+    )
+    cluster.settle()
+    before = cluster.live()
+    cluster.alive.clear()
+    cluster.submit(*(ForceUpdate(name=name, principal=TEST_USER) for name in ("shop_web", "shop_db")))
+    cluster.rounds(seconds, SECOND)
+    assert (cluster.live(), cluster.health().message) == (before, "waits until shop_db has restarted")
+    cluster.alive.add("node1")
+    cluster.until(lambda: cluster.live() != before)
+    cluster.rounds(8, SECOND)
+    assert [task.is_canary for task in cluster.live()] == [False, True]
+    cluster.rounds(3, SECOND)
+    assert cluster.live() == before
