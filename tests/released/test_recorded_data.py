@@ -25,6 +25,8 @@ VOLATILE_FIELDS = (
     "nodes.items.version",
     "node.version",
     "version.daemon.*",
+    "version.commit",
+    "plan.known_level",
     "node*.cpus",
     "node*.memory_bytes",
     "node*.arch",
