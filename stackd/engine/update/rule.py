@@ -22,7 +22,7 @@ from stackd.spec.stack import REPLICAS_MAX
 
 @dataclass(slots=True)
 class Allowance:
-    """What a pass may still do. Each number can be negative."""
+    """The stops and turns that a pass has left. Each number can be negative."""
 
     stops: int
     """Ready tasks that may stop without a ready successor."""
