@@ -44,6 +44,7 @@ SCENARIOS = {
     "web.revert.apply crash good git-revert": "the retry of a bad file doesn't revert past the hotfix",
     "web long-history rollback": "many bad releases don't erase the one that worked",
     "web crash stack-rollback": "the rollback of a stack doesn't count as the success of its commit",
+    "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
 }
 
 

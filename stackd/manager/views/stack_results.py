@@ -57,11 +57,13 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
 def _trace(history: Sequence[Release], revision: Revision) -> tuple[Release | None, Release | None]:
     """Return the latest attempt at the release that a revision's commit asks for, and the rollback that has undone it."""
     before = [one for one in history if one.created_at <= revision.created_at]
-    if before and before[-1].stack in revision.held:
-        before = [one for one in before if not one.restores]
-    if not before:
-        return None, None
-    wanted, rollback = before[-1], None
+    if not before or (before[-1].stack in revision.stacks and 0 < before[-1].replaced_at <= revision.created_at):
+        return None, None  # the release of that time was evicted, and an older one says nothing about it
+    wanted, rollback = before.pop(), None
+    while wanted.restores and wanted.stack in revision.held:
+        if not before or before[-1].number != wanted.number - 1:
+            return None, None
+        wanted = before.pop()
     origin = wanted.restores or wanted.number
     for later in history[history.index(wanted) + 1 :]:
         if (later.manifest, later.label) == (wanted.manifest, wanted.label):
