@@ -24,11 +24,11 @@ async def rebuild_and_wait(run):
     return " ".join(one.why for one in (await run.world.call(STATUS, Empty())).problems)
 
 
-def test_a_task_waits_for_an_unreachable_target_without_failing_its_deployment(declared):
+def test_a_task_waits_for_an_unreachable_target_even_after_its_deployment_has_failed(declared):
     run, advance = declared
     run.world.target.is_reachable = False
     assert "no route to host" in advance(rebuild_and_wait(run))
-    assert (run.running("web"), advance(run.history())[0].result, run.commands[-1].exit_code) == ([], "rolling", 5)
+    assert (run.running("web"), advance(run.history())[0].result, run.commands[-1].exit_code) == ([], "failed", 5)
     assert "no route to host" in run.commands[-1].output.partition("Still to do")[2]
     run.world.target.is_reachable = True
     advance(run.wait(90))
