@@ -125,6 +125,8 @@ class DeployRevision(Record):
     """The digest of what the commit says, if its source needs approvals."""
     keeps_drift: bool = False
     """Manual changes stay in the stacks whose definitions don't change."""
+    drifted: tuple[str, ...] = ()
+    """The stacks that admission has left out for that reason."""
     repairs: RevisionId = RevisionId("")
     """If set, only manual changes to these stacks of that revision are undone."""
     promotes_stacks: Annotated[bool, since(8)] = False

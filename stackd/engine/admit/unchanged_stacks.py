@@ -61,6 +61,7 @@ def _without_drifted_stacks(view: View, given: DeployRevision) -> DeployRevision
         stacks=tuple(stack for stack in given.stacks if stack.name not in kept),
         ignored_keys=tuple(one for one in given.ignored_keys if one.stack not in kept),
         all_stacks=given.all_stacks | kept,
+        drifted=tuple(kept),
     )
 
 

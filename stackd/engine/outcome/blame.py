@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stackd.engine.outcome.members import judged_stacks
+from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revision_results import failures_of
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.node_info import TaskRequirements
@@ -26,7 +26,7 @@ from stackd.spec.stack import TaskSpec
 def is_to_blame(view: View, failed: Revision, target: Iterable[StackManifest]) -> bool:
     """Return True if going back to the stacks in `target` may repair one of a revision's failures."""
     earlier = {view.full_service_name(stack.name, one.name): one for stack in target for one in stack.services}
-    changed = judged_stacks(view, failed) or failed.changed
+    changed = affected_stacks(view, failed) or failed.changed
     own = ((row, cause) for row, cause in failures_of(view, failed) if changed is None or row.stack in changed)
     return any(_may_repair(view, failed, row, cause, earlier.get(row.name)) for row, cause in own)
 

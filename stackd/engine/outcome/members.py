@@ -33,11 +33,16 @@ class Member(NamedTuple):
 
 
 def judged_stacks(view: View, revision: Revision) -> set[str] | None:
-    """Return the stacks that decide a revision's result: those that it changed, and those that it has updated because they use
-    a config or secret of these. None means all, for an `apply`, which names its stacks, and for a commit that changed none.
+    """Return the stacks that decide a revision's result. None means all, as for an `apply`, which names its stacks. A commit
+    that changed none is judged by all but those whose manual changes it has kept.
     """
+    return affected_stacks(view, revision) or (set(revision.stacks).difference(revision.drifted) if revision.drifted else None)
+
+
+def affected_stacks(view: View, revision: Revision) -> set[str]:
+    """Return the stacks that a source's revision changed, and those that it updated for a config or secret of these."""
     if not (revision.source and revision.changed):
-        return None
+        return set()
     changed = set(revision.changed)
     if changed.issuperset(revision.stacks):
         return changed

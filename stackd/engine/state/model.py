@@ -521,6 +521,8 @@ class Revision(Record, tag="revision"):
     """Its commit has `promote: stack`."""
     is_hotfix: Annotated[bool, since(STACK_PROMOTION_LEVEL)] = False
     """A user has deployed the stacks that aren't `left` from a commit which the upstream hasn't tested."""
+    drifted: Annotated[tuple[str, ...], since(RELEASES_LEVEL)] = ()
+    """The stacks whose manual changes it has kept."""
 
     @property
     def key(self) -> str:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import Instant
-from stackd.engine.outcome.members import judged_stacks
+from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
 from stackd.engine.state.model import Revision, Source
@@ -89,7 +89,7 @@ def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
         return set()
     if not own and deferred is None and upstream is not None:
         return {name.removesuffix(upstream.suffix) + source.suffix for name in changed_stacks(view, upstream, commit)}
-    deployed = {name for row in own for name in judged_stacks(view, row) or ()}
+    deployed = {name for row in own for name in affected_stacks(view, row)}
     if deferred is None:
         return deployed.union(*(row.left for row in own if not row.is_hotfix))
     return deployed.union(deferred.stacks).difference(deferred.inherited)

@@ -593,6 +593,7 @@ class _Deployment:
             promotes_stacks=given.promotes_stacks,
             is_hotfix=bool(given.hotfix_by),
             held=given.held,
+            drifted=given.drifted,
             is_partial=given.is_partial,
             reverts=given.reverts or reverts_on_failure(self._draft, given),
             problem=inherited_problem(self._draft, given.source),

@@ -204,3 +204,27 @@ def test_revert_of_a_new_stack_concerns_only_its_commit_and_a_removal_succeeds(t
         await team.wait(await team.commit(wiki=None, blog=None), 0)
 
     tell(story, reverts=True)
+
+
+@pytest.mark.parametrize("change", ["scale shop_web=2 --detach", "scale shop_web=2 blog_web=2 --detach", "rm shop_web"])
+def test_commit_that_changes_no_stack_keeps_a_manual_change_and_succeeds(tell, change):
+    async def story(team):
+        await team.run(f"service {change} --override", 0)
+        await asyncio.sleep(60)
+        before = list(team.manager.view.services.values())
+        await team.wait(await team.commit(), 0)
+        view = team.manager.view
+        assert list(view.services.values()) == before
+        assert latest_revision(view, "main").state == "converged"
+        assert [one.outcome.name for one, _ in statuses_due(view, view.sources.get("main"), (), view.now)] == ["DONE"]
+
+    tell(story)
+
+
+def test_manual_change_hides_no_failure_of_another_stack(tell):
+    async def story(team):
+        await team.push(blog=app("bad"))
+        await team.run("service scale shop_web=2 --override", 0)
+        await team.wait(await team.commit(), 5)
+
+    tell(story)
