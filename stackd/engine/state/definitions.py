@@ -39,14 +39,26 @@ def as_running(view: View, stack: StackManifest) -> StackManifest:
     """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
     records this, so that it isn't judged by a release that no longer runs.
     """
+    fallbacks = _fallbacks(view, stack)
 
-    def running(one: ServiceManifest) -> ServiceManifest:
+    def running(one: ServiceManifest) -> ServiceManifest | None:
         service = view.service_named(f"{stack.name}_{one.name}")
-        if service is None or service.override or has_definition(view, service, one):
+        one = fallbacks.get(one.name, one)
+        if one.spec in view.specs and (service is None or service.override or has_definition(view, service, one)):
             return one
+        if service is None:
+            return None
         return msgspec.structs.replace(one, spec=service.submitted.spec, settings=service.submitted.settings)
 
-    return msgspec.structs.replace(stack, services=tuple(map(running, stack.services)))
+    return msgspec.structs.replace(stack, services=tuple(filter(None, map(running, stack.services))))
+
+
+def _fallbacks(view: View, stack: StackManifest) -> dict[str, ServiceManifest]:
+    """Return what undoing a manual change restores in place of the rejected parts of a stack's current release."""
+    source = view.sources.get(stack.owner.source)
+    current = {(one.stack, one.number) for one in view.stored_releases(stack.name)[-1:]}
+    holds = (hold for hold in (source.held_stacks if source is not None else ()) if (hold.stack, hold.release) in current)
+    return {one.name: one for hold in holds for one in hold.fallbacks}
 
 
 def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:

@@ -7,6 +7,7 @@ from typing import ClassVar
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.records import Record
 from stackd.base.time import Instant
+from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.outcomes import Cause
 from stackd.engine.state.values import Principal, RevisionState
 
@@ -58,6 +59,7 @@ class StackHold(Record):
     - `definition`: the digest of that definition (`definition_of`), or "" if the stack's removal was rolled back.
     - `release`: the number of the rejected release, or 0 if there is none.
     - `commit`: the commit that was rolled back.
+    - `fallbacks`: the versions to which services of that release have returned by their `failure_action`.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -68,3 +70,4 @@ class StackHold(Record):
     commit: str
     at: Instant
     principal: Principal
+    fallbacks: tuple[ServiceManifest, ...] = ()

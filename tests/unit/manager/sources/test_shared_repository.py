@@ -228,3 +228,31 @@ def test_manual_change_hides_no_failure_of_another_stack(tell):
         await team.wait(await team.commit(), 5)
 
     tell(story)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "service scale shop_web=2 --override --detach",
+        "service update shop_web --image app:9 --override --detach",
+        "service rm shop_web --override",
+        "restart shop",
+    ],
+)
+def test_release_that_rolled_itself_back_stays_held_after_a_manual_change(tell, change):
+    async def story(team):
+        await team.push(shop=app("bad", "deploy: {update_config: {failure_action: rollback}}"))
+        team.manager.broken.clear()  # so that the release would stay if it came back
+        await team.run(change, 0, CI)
+        await asyncio.sleep(60)
+        changed = team.source.images().get("shop")
+        await team.wait(await team.commit(blog=app("app:2")), 0)
+        assert team.source.images().get("shop") == changed
+        for _attempt in range(2):
+            assert "stackd rollback shop --to 2" in await team.run("sync main --wait", 0)
+            assert (team.source.images()["shop"], team.manager.service("shop_web").settings.replicas) == ("app:1", 1)
+        await team.run("rollback shop --to 2 --yes", 0)
+        await team.wait(await team.push(), 0)
+        assert team.source.images()["shop"] == "bad"
+
+    tell(story)
