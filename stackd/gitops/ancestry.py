@@ -63,7 +63,7 @@ def inheritance_of(parent: SourceSnapshot, commit: SourceSnapshot, later: Source
 def _definitions(snapshot: SourceSnapshot) -> dict[str, object]:
     return {
         **{one.spec.name: one.spec for one in snapshot.stacks},
-        **{one.name: one.problem.message for one in snapshot.broken},
+        **{one.name: one.digest + one.problem.message for one in snapshot.broken},
     }
 
 

@@ -10,7 +10,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stackd.base.errors import Problem, StackdError
+from stackd.base.records import encode
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+from stackd.spec.digest import blob_digest
 
 STACKS_SKIPPED = "source.stack.skipped"
 """The error code of a source that deployed a commit except for some stacks."""
@@ -21,11 +23,14 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
     missing from the snapshot.
     """
     paths = {**files, **snapshot.stack_files}
+    refused = [stack for stack in snapshot.stacks if stack.spec.name in problems]
+    digests = {stack.spec.name: blob_digest(encode(stack.spec)) for stack in refused}
+    broken = (BrokenStack(paths[name], name, problems[name], digest=digests.get(name, "")) for name in sorted(problems))
     return replace(
         snapshot,
         stacks=tuple(stack for stack in snapshot.stacks if stack.spec.name not in problems),
-        refused=(*snapshot.refused, *(stack for stack in snapshot.stacks if stack.spec.name in problems)),
-        broken=(*snapshot.broken, *(BrokenStack(paths[name], name, problem) for name, problem in sorted(problems.items()))),
+        refused=(*snapshot.refused, *refused),
+        broken=(*snapshot.broken, *broken),
     )
 
 

@@ -27,6 +27,7 @@ from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
+from stackd.spec.digest import blob_digest
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
@@ -388,7 +389,7 @@ def _broken_stacks(
             ambiguous.get(file.folder) if is_conventional(file.path) else None,
         )
         if (problem := next(filter(None, problems), None)) is not None:
-            yield BrokenStack(file.path, name, problem, is_guess=declared is None)
+            yield BrokenStack(file.path, name, problem, is_guess=declared is None, digest=blob_digest(each.file_digests))
 
 
 def _duplicate_names(stacks: Iterable[LoadedStack]) -> dict[str, Problem]:

@@ -530,7 +530,10 @@ def _warnings_of(snapshot: SourceSnapshot) -> tuple[str, ...]:
 
 
 def _skipped_files(snapshot: SourceSnapshot) -> tuple[SkippedFile, ...]:
-    broken = (SkippedFile(path=one.file, reason=_format_warning(one.problem), stack=one.name) for one in snapshot.broken)
+    broken = (
+        SkippedFile(path=one.file, reason=_format_warning(one.problem), stack=one.name, digest=one.digest)
+        for one in snapshot.broken
+    )
     others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
     return (*broken, *others)[:MAX_SKIPPED]
 

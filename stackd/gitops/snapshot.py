@@ -28,13 +28,14 @@ StacksOf = Callable[[NamedEnvironment], Sequence[LoadedStack]]
 @dataclass(frozen=True, slots=True)
 class BrokenStack:
     """A stack that is skipped because of the error `problem`. If its file can't be parsed, `name` is only a guess from the
-    path.
+    path. `digest` changes when the stack is edited, even if its error stays the same.
     """
 
     file: str
     name: str
     problem: Problem
     is_guess: bool = False
+    digest: str = ""
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ def undeployed_stacks(status: SourceStatus) -> dict[str, str]:
     return {
         **dict.fromkeys(status.held_prune, "removed"),
         **{one.stack: one.definition for one in status.waits if one.stack},
-        **{one.stack: one.reason for one in status.skipped if one.stack},
+        **{one.stack: one.digest + one.reason for one in status.skipped if one.stack},
     }
 
 

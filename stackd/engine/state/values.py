@@ -400,12 +400,13 @@ class ApprovedContent(Record):
 
 class SkippedFile(Record):
     """A file in a git source that was not deployed, with the reason. `stack` is set if it is a stack file with an error, and is
-    empty for other kinds of files.
+    empty for other kinds of files. `digest` changes when that stack is edited.
     """
 
     path: str
     reason: str
     stack: str = ""
+    digest: Annotated[str, since(8)] = ""
 
 
 class SkippedCommit(Record):

@@ -417,7 +417,11 @@ class SourceDeployer:
         return status.seen if status is not None else ""
 
     async def report(self, report: ReportSource) -> None:
-        await self._writer.submit(report)
+        """Record the result of a poll. The digests of skipped stacks are keyed first, because they cover secrets."""
+        skipped = (
+            replace(one, digest=one.digest and self._sealer.secret_digest(one.digest.encode())) for one in report.skipped
+        )
+        await self._writer.submit(replace(report, skipped=tuple(skipped)))
 
 
 def _problem_of(refusal: Rejected, snapshot: SourceSnapshot) -> Problem:

@@ -23,6 +23,8 @@ from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.auth.test_stack_limits import CI
 
+NO_KEY = "secrets: {key: {external: true}}"
+
 
 class Team:
     """Runs commands against the source `main`, which has `shop` and `blog`. The user CI is limited to `shop`."""
@@ -139,6 +141,8 @@ def test_limited_user_neither_awaits_nor_sees_nor_repairs_other_stacks(tell):
     ("settings", "versions", "code"),
     [
         ("on_error: skip-stack", ("services: [", app(more="imgae: x")), 1),
+        ("on_error: skip-stack", (app("app:2", "imgae: x"), app("app:3", "imgae: x")), 1),
+        ("on_error: skip-stack", (app("app:2", "secrets: [key]") + NO_KEY, app("app:3", "secrets: [key]") + NO_KEY), 1),
         ("stacks: {blog: {approval: manual}}", (app("app:2"), app("app:3")), 3),
     ],
 )
