@@ -215,6 +215,18 @@ def test_source_with_a_broken_commit_can_be_resumed():
     play(story)
 
 
+def test_resuming_a_source_that_has_moved_on_retries_no_held_stack():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("follow")
+        await dashboard.source.push({"blog.yaml": app()})
+        with pytest.raises(Refused, match="syncing already"):
+            await dashboard.run("follow")
+        await dashboard.source.sync()
+        assert dashboard.source.images()["shop"] == "app:1"
+
+    play(story)
+
+
 def test_plan_of_a_sync_names_no_stack_outside_the_users_limit():
     async def story(manager):
         dashboard = await Dashboard(manager).ready_for("sync")

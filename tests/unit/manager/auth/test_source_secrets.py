@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -12,13 +13,14 @@ from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, UpdateCluster
+from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, RemoveStack, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.simulation.loop import run
 from stackd.spec.stack import SecretSpec, StackSpec
-from tests.support.builders.live_manager import ANN, LiveManager
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.auth.test_stack_limits import a_stack, docker, external
 
 DEPLOYER = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dev"), role=UserRole.DEPLOYER)
@@ -126,6 +128,25 @@ def test_secret_of_a_git_source_stays_protected_while_its_stack_is_being_removed
         assert await code(control.UPDATE, control.UpdateRequest(name="api_web", image="other:1", override=True)) == REFUSED
 
     with_source(scenario)
+
+
+def test_secret_of_a_removed_stack_stays_protected_after_its_revisions_are_evicted() -> None:
+    async def story(live: LiveManager) -> None:
+        source = await PlannedSource(live).add()
+        await live.submit(UpdateCluster(principal=SYSTEM, disallow=EVERYTHING))
+        await live.submit(PutUser(name="dev", role=UserRole.DEPLOYER, principal=SYSTEM))
+        await source.push({"shop.yaml": app(more="secrets: [key]") + "secrets: {key: {file: key}}", "key": "s3cret"})
+        await live.calls.call(*adopt(using_key("api")), ANN)
+        await live.writer.execute(RemoveStack(name="shop", principal=SYSTEM, override=True))
+        for number in range(120):
+            await source.push({"shop.yaml": None, "blog.yaml": app(f"blog:{number}")})
+            await asyncio.sleep(20)
+        assert not any("shop" in row.stacks for row in live.view.revisions.values())
+        with pytest.raises(StackdError) as refusal:
+            await live.calls.call(control.UPDATE, control.UpdateRequest(name="api_web", image="other:1"), DEPLOYER)
+        assert refusal.value.code == REFUSED
+
+    play(story)
 
 
 def test_backup_command_is_refused_if_it_could_run_in_another_task_that_has_a_secret_from_a_git_source() -> None:

@@ -14,6 +14,7 @@ from stackd.base.errors import Refused
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.simulation.loop import VirtualClock
 from stackd.spec.files import DictFiles
@@ -170,6 +171,23 @@ def test_rename_split_over_two_commits_is_not_deployed_if_it_would_orphan_a_volu
         await push(manager, staging, a_stack(**renamed), a_stack("blog"))  # the old volume has its successor
 
     with_database(story, a_stack(), staging)
+
+
+def test_rename_is_noticed_after_many_commits_for_another_stack():
+    def shop(volume):
+        return {"shop.yaml": app(more=f"volumes: ['{volume}:/data']") + f"volumes: {{{volume}: {{}}}}"}
+
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push(shop("data"))
+        await source.push({"shop.yaml": app()})
+        for number in range(RECENT_REVISIONS):
+            await source.push({"blog.yaml": app(f"blog:{number}")})
+        with pytest.raises(Refused) as held:
+            await source.push(shop("renamed"))
+        assert "`name: shop_data`" in held.value.hint
+
+    play(story)
 
 
 def test_unrelated_database_is_deployed_after_another_was_removed():
