@@ -15,12 +15,14 @@ PAGE = Page("guides/compose-repositories.md")
 @PAGE.followed()
 def test_a_compose_repository_is_imported_completed_and_deployed_with_its_data(tmp_path):
     ghost = {"image": "web:1", "env_file": "secrets.env", "networks": ["proxy"], "volumes": [PAGE.quoted("./content:")]}
+    ghost["restart"] = "always"
+    whoami = {"image": "web:1", "deploy": {"placement": {"constraints": ["node.role == manager"]}}}
     files = {
         ".gitignore": "secrets.env\nposts\n",
         "blog/compose.yaml": json.dumps({"services": {"ghost": ghost}, "networks": {"proxy": {"external": True}}}),
         "blog/secrets.env": "PASSWORD=swordfish\n",
         "blog/content/posts": "first post\n",
-        "whoami/compose.yaml": json.dumps({"services": {"web": {"image": "web:1"}}}),
+        "whoami/compose.yaml": json.dumps({"services": {"web": whoami}}),
     }
     Repository(tmp_path / "homelab").commit(files)
     with operator_of(tmp_path, docker=True) as user:

@@ -251,4 +251,6 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
         assert "~ update nodes.east" in site.run("plan", "-f", site.repository.path / "cluster").out
         assert "app_web would run 0 of 1" in site.run("node", "update", "--label-rm", "disk", cluster[1].name).err
         site.run("approve", "cluster")
+        assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {}]
+        site.run("sync", "cluster")
         assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {"disk": "ssd"}]
