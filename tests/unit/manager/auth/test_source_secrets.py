@@ -130,7 +130,10 @@ def test_secret_of_a_git_source_stays_protected_while_its_stack_is_being_removed
     with_source(scenario)
 
 
-def test_secret_of_a_removed_stack_stays_protected_after_its_revisions_are_evicted() -> None:
+def test_secret_of_a_removed_stack_stays_protected_after_its_revisions_are_evicted(monkeypatch) -> None:
+    monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 5)
+    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+
     async def story(live: LiveManager) -> None:
         source = await PlannedSource(live).add()
         await live.submit(UpdateCluster(principal=SYSTEM, disallow=EVERYTHING))
@@ -138,9 +141,9 @@ def test_secret_of_a_removed_stack_stays_protected_after_its_revisions_are_evict
         await source.push({"shop.yaml": app(more="secrets: [key]") + "secrets: {key: {file: key}}", "key": "s3cret"})
         await live.calls.call(*adopt(using_key("api")), ANN)
         await live.writer.execute(RemoveStack(name="shop", principal=SYSTEM, override=True))
-        for number in range(120):
+        for number in range(10):
             await source.push({"shop.yaml": None, "blog.yaml": app(f"blog:{number}")})
-            await asyncio.sleep(20)
+            await asyncio.sleep(200)
         assert not any("shop" in row.stacks for row in live.view.revisions.values())
         with pytest.raises(StackdError) as refusal:
             await live.calls.call(control.UPDATE, control.UpdateRequest(name="api_web", image="other:1"), DEPLOYER)
