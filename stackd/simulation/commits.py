@@ -23,6 +23,7 @@ from stackd.engine.admit.commands.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.release_history import release_images
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, RevisionState, SkippedCommit, SourceKind
@@ -53,6 +54,7 @@ commit.
 """
 
 APPROVED_SHARE = 0.5
+APPROVAL_ATTEMPTS = 20
 
 UNPOLLED_SHARE = 0.1
 """Fraction of simulated git commits that the cluster doesn't fetch before the next commit is made."""
@@ -168,6 +170,8 @@ class CommitSimulation:
         self._revisions: dict[str, ObservedRevision] = {}
         self._images_at_poll: dict[str, str] = {}
         """The image of each stack when the source was last read. It may be one that the stack has rolled back to."""
+        self._released_at_poll: dict[str, str] = {}
+        """The image of each stack's release at that time. A stack that has rolled back from it is held, not changed again."""
         self._revisions_at_poll: list[Revision] = []
         self.cluster.checker.observers.append(self._check_revisions)
 
@@ -251,9 +255,13 @@ class CommitSimulation:
         """Approve deploying the latest git commit to all its stacks, and sync the cluster to it."""
         commit = self.commits[-1]
         command = ApproveSource(name=NAME, commit=commit.label, principal=SYSTEM)
-        while isinstance(await self.cluster.submit(command), Rejected):  # the pending approval was not stored
-            commit.answered = False
+        for _ in range(APPROVAL_ATTEMPTS):
+            if not isinstance(await self.cluster.submit(command), Rejected):
+                break
+            commit.answered = False  # the pending approval was not stored
             await self.sync()
+        else:
+            raise Violation(f"commit {commit.label[:4]} changes {sorted(commit.left)}, but doesn't wait for approval")
         commit.answered = False
         commit.manual = frozenset()
         self.counts["approved"] += 1
@@ -265,6 +273,7 @@ class CommitSimulation:
         """
         commit.answered = True
         changed = {name for name in STACKS if commit.images.get(name) != self._images_at_poll.get(name)}
+        changed -= {name for name, image in self._released_at_poll.items() if commit.images.get(name) == image}
         commit.left = manual & changed
         is_repeated = any(one.label == commit.label for one in self._revisions_at_poll)  # a reply was lost
         if changed and changed == commit.left and not commit.deployed and not is_repeated:
@@ -280,6 +289,8 @@ class CommitSimulation:
         view = self.cluster.leader.writer.view
         services = (row for row in view.services.values() if not row.removing)
         self._images_at_poll = {row.stack: spec_of(view, row.spec).container.image for row in services}
+        releases = (one for name in self._images_at_poll for one in view.stored_releases(name)[-1:])
+        self._released_at_poll = {one.stack: release_images(view, one)["web"] for one in releases}
         self._revisions_at_poll = list(view.revisions.values())
         found = self._reader.read(_CommitTree(commit.files), "source")
         return SourceSnapshot(
