@@ -253,6 +253,4 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
         site.run("approve", "cluster")
         assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {}]
         site.run("sync", "cluster")
-        assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {}]
-        site.run("sync", "cluster")
         assert [cluster[0].nodes()[node.name].labels for node in cluster.nodes] == [{"a": "b"}, {"disk": "ssd"}]
