@@ -94,6 +94,7 @@ async def remove_node(run):
     run.retired.add(node := busiest_node(run))
     run.notify("node_left", node)
     await run.world.set_powered(node, False)
+    await run.world.update_node(node, role=Role.WORKER)  # the removal of a manager is refused
     await run.world.remove_node(node)
 
 
@@ -107,4 +108,5 @@ async def exclude_node_by_label(run):
 @rare_operation("promote-node", has_spare_node)
 async def promote_node(run):
     """Change a node's role in the state. The simulated Raft cluster keeps its one member."""
-    await run.world.update_node(busiest_node(run), role=Role.MANAGER)
+    for node in (0, busiest_node(run)):  # all start as workers, and an only manager could not be demoted
+        await run.world.update_node(node, role=Role.MANAGER)
