@@ -27,6 +27,7 @@ from stackd.engine.state.draft import Draft, RowChange
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Row
 from stackd.engine.state.release_history import current_release, definition_of
+from stackd.engine.state.releases import RELEASES_LEVEL
 from stackd.engine.state.values import PrincipalKind, StackKeys
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import ExternalKind
@@ -39,28 +40,35 @@ def effective_deployment(draft: Draft, given: DeployRevision) -> DeployRevision:
     return _without_drifted_stacks(draft, without_held_stacks(draft, without_unchanged_stacks(draft, given)))
 
 
-def _without_drifted_stacks(view: View, given: DeployRevision) -> DeployRevision:
+def _is_ordinary_commit(given: DeployRevision) -> bool:
+    """Return True for a source's commit, unless it adopts, rolls back, or names a stack twice and will be refused."""
+    names = {stack.name for stack in given.stacks}
+    is_unambiguous = len(names) == len(given.stacks) and names.isdisjoint(given.prune)
+    return given.principal.kind is PrincipalKind.SOURCE and is_unambiguous and not (given.adopt or given.back_from)
+
+
+def _without_drifted_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
     """Leave out the stacks in which a commit would only undo manual changes. A new shared config or secret is a change."""
-    if not given.keeps_drift or given.all_stacks is None:
+    if not given.keeps_drift or draft.level < RELEASES_LEVEL or not _is_ordinary_commit(given):
         return given
     renewed: set[str] = set()
     for stack in given.stacks:
         renewed.update(
-            one.name for one in stack.configs if (config := view.configs.get(one.name)) and config.digest != one.digest
+            one.name for one in stack.configs if (config := draft.configs.get(one.name)) and config.digest != one.digest
         )
         renewed.update(
-            one.name for one in stack.secrets if (secret := view.secrets.get(one.name)) and secret.digest != one.digest
+            one.name for one in stack.secrets if (secret := draft.secrets.get(one.name)) and secret.digest != one.digest
         )
     kept = {
         stack.name: digest
         for stack in given.stacks
-        if renewed.isdisjoint(one.name for one in stack.externals) and (digest := _digest_if_drifted(view, given, stack))
+        if renewed.isdisjoint(one.name for one in stack.externals) and (digest := _digest_if_drifted(draft, given, stack))
     }
     return replace(
         given,
         stacks=tuple(stack for stack in given.stacks if stack.name not in kept),
         ignored_keys=tuple(one for one in given.ignored_keys if one.stack not in kept),
-        all_stacks=given.all_stacks | kept,
+        all_stacks=(given.all_stacks or dict.fromkeys(given.stack_names, _CHANGED)) | kept,
         drifted=tuple(kept),
     )
 
@@ -80,15 +88,13 @@ def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevis
     """Return an equivalent deploy command without the stacks that are unchanged and unaffected by the commit's other stacks.
     Only the ordinary commits of a source are reduced.
     """
-    if given.principal.kind is not PrincipalKind.SOURCE or given.adopt or given.back_from or draft.level < FEATURE_LEVEL:
+    if draft.level < FEATURE_LEVEL or not _is_ordinary_commit(given):
         return given
     # The fields that differ between commits don't matter to a stack for which nothing is written.
     environment = replace(given.environment, external_volumes=()) if given.environment is not None else None
     common = DeployRevision(label="", source=given.source, stacks=(), principal=given.principal, environment=environment)
     keys = {one.stack: one for one in given.ignored_keys}
     calls = {stack.name: (stack, keys.get(stack.name), common) for stack in given.stacks}
-    if len(calls) < len(given.stacks) or not calls.keys().isdisjoint(given.prune):
-        return given  # it names a stack twice, and is refused
     digests = draft.memoized(_digest_if_unchanged, calls, given.source)
     if objects := _object_names(draft, (stack for stack in given.stacks if not digests[stack.name])):
         for stack in given.stacks:
