@@ -129,7 +129,18 @@ async def node_of_migration_is_drained(driver: ScenarioDriver) -> None:
     await driver.until(lambda: driver.state_of(migration) is TaskState.COMPLETE, "the migration has completed")
 
 
+async def last_node_is_drained(driver: ScenarioDriver) -> None:
+    """Drain every node. A start-first task must not hold up the last drain for a replacement that has nowhere to go."""
+    await driver.deploy(a_service(order=UpdateOrder.START_FIRST))
+    (task,) = driver.running
+    for node in sorted(driver.cluster.nodes, key=lambda node: node.id == task.node_id):
+        await driver.cluster.submit(UpdateNode(id=node.id, availability=Availability.DRAIN, principal=SYSTEM))
+    await driver.until(lambda: driver.state_of(task) is TaskState.SHUTDOWN, "the task has stopped", within_seconds=20.0)
+    await driver.set_availability(task, Availability.ACTIVE)
+
+
 DEPLOYMENT_SCENARIOS = (
+    last_node_is_drained,
     registry_fails_for_a_while,
     daemon_hangs_during_release,
     node_of_migration_is_drained,

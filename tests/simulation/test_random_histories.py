@@ -22,7 +22,8 @@ REGRESSION_SEEDS = (
 )
 """Regression seeds: each once found a bug in the engine or in a checker."""
 
-SEEDS = (*range(1, 201), *REGRESSION_SEEDS)
+SEEDS = (*range(1, 61), *REGRESSION_SEEDS)
+LONG_SEEDS = tuple(pytest.param(seed, marks=pytest.mark.long) for seed in range(61, 201))
 PROCESSES = 2
 
 UNREACHABLE = {
@@ -50,7 +51,7 @@ def _is_a_history(item: pytest.Item) -> bool:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
+@pytest.mark.parametrize("seed", [*SEEDS, *LONG_SEEDS], ids=lambda seed: f"seed-{seed}")
 def test_cluster_converges_after_every_random_simulation_run(seed: int, played: list[RunResult]) -> None:
     (outcome,) = [one for one in played if one.seed == seed and not one.corner]
     assert not outcome.error, outcome.error
