@@ -27,6 +27,8 @@ def cluster() -> Iterator[Cluster]:
         repository.commit({"now/shop.yaml": SHOP, "now/blog.yaml": BLOG, "other/blog.yaml": BLOG})
         start_with(cluster, follower(cluster), *folder(cluster, "now"))
         cluster[0].converged("shop_job", "blog_job")
+        for node in cluster.nodes:  # otherwise the tasks of a node that is slow to restart are rescheduled
+            assert cluster[0].cli("node", "update", "--availability", "pause", node.name).code == 0
         yield cluster
 
 
@@ -65,12 +67,12 @@ def test_switching_git_repository_via_a_follower_deploys_at_once_but_removes_sta
     leader.kill()
     others = [node for node in cluster.nodes if node is not leader]
     cluster.leader(others)
-    leader.start_soon()  # restart immediately: the tasks of a node that stays down would be rescheduled
+    leader.start_soon()
     cluster.eventually(lambda: cluster.leader(others).cli("sync").code == 0, "the new leader has synced")
     assert cluster.leader(others).status().held_back == ("shop",)
     leader.wait_started()
     cluster.until_ready(3)
-    assert running(cluster) == before
+    cluster.eventually(lambda: running(cluster) == before, "the same tasks run")
 
     done = follower(cluster).cli("sync", "--approve-prune")
     assert done.code == 0, done.err
@@ -86,4 +88,4 @@ def test_directory_of_stack_files_is_read_only_by_the_manager_that_configured_it
     done = cluster.leader().cli("sync")
     assert done.code == 1
     assert f"{owner.source}: it is on {owner.name}, which is not the leader" in done.err
-    assert running(cluster) == before
+    cluster.eventually(lambda: running(cluster) == before, "the same tasks run")
