@@ -53,9 +53,9 @@ SECTIONS = {
         CommandEntry("source", "sources.source:source", "Manage deployment sources."),
         CommandEntry("sync", "sources.sync:sync", "Sync sources now instead of at the next poll."),
         CommandEntry("approve", "sources.approve:approve", "Approve and deploy a pending commit."),
-        CommandEntry("history", "sources.history:history", "List recent revisions, or show the changes of one."),
+        CommandEntry("history", "sources.history:history", "Show recent revisions, or a stack's releases."),
         CommandEntry("diff", "sources.rollback:diff", "Show the changes between two revisions or sources."),
-        CommandEntry("rollback", "sources.rollback:rollback", "Roll back all stacks to an earlier revision."),
+        CommandEntry("rollback", "sources.rollback:rollback", "Roll back a stack, or all stacks of a source."),
     ),
     "Monitor and debug": (
         CommandEntry("status", "sources.status:status", "Show the sync status and health of sources and stacks."),

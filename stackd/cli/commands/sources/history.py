@@ -40,7 +40,7 @@ _SUBJECT = 60
 @host_option
 @pass_invocation
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
-    """List recent revisions or a stack's releases, or show one revision.
+    """Show recent revisions, or a stack's releases.
 
     REVISION is a commit hash or prefix; a stack or service lists the releases of that stack. Rejected and superseded commits
     are listed too. For a commit that is waiting to be deployed, the changes that it would make are shown.
