@@ -11,6 +11,7 @@ from stackd.engine.admit.inputs import (
     Applied,
     DeployRevision,
     ForceUpdate,
+    PutSource,
     Rejected,
     RemoveService,
     RemoveStack,
@@ -24,9 +25,9 @@ from stackd.engine.outcome.revisions import REVISIONS_KEPT
 from stackd.engine.slots import manifest_retention
 from stackd.engine.slots.reaper import DEFAULT_HISTORY
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.model import Blob, Revision, SpecRow
+from stackd.engine.state.model import Blob, Revision, Source, SpecRow
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState
+from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState, SourceKind
 from stackd.manager.views import shown_stacks
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import (
@@ -435,6 +436,7 @@ def test_deployment_stays_in_progress_during_a_rollback_with_a_failed_replica() 
 
 def test_git_sync_does_not_retry_a_rolled_back_commit() -> None:
     cluster = ToyCluster()
+    cluster.submit(PutSource(source=Source(name="infra", kind=SourceKind.GIT, location="x"), principal=TEST_USER))
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0))
     cluster.deploy(("web", a_spec("v1"), rolling), label="c1", source="infra", principal=SOURCE)
     cluster.settle()

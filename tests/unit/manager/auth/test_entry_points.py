@@ -15,6 +15,7 @@ import pytest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import RECORD_ENGINE_REQUEST
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
+from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import (
     EVENTS,
     HISTORY,
@@ -69,8 +70,8 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, why, plan, node-loss, history, definition, urls",
-    "deployer": "sync, prune, approve, follow, revision, rollback, restart, scale, pause, resume, run, stop, start",
+    "viewer": "watch, logs, usage, why, plan, node-loss, history, releases, definition, urls",
+    "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
 DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
@@ -78,6 +79,7 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "logs": (LOGS, LogsRequest(name="x")),
     "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
     "history": (HISTORY, HistoryRequest()),
+    "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
     "urls": (URLS, UrlsRequest(stacks=("shop",))),
     "why": (WHY, WhyRequest(name="x")),
@@ -192,7 +194,8 @@ def test_dashboard_allows_each_role_only_its_operations(who: str, plan: str) -> 
         session, allowed = users.dashboard(who if who in users.callers else "admin"), []
         await revoke_if_asked(users, who)
         for operation in operations(DASHBOARD):
-            method, request = DASHBOARD_READS.get(operation) or action_call(operation, params)
+            target = ActionParams(stack="shop", plan=plan) if operation == "release" else params
+            method, request = DASHBOARD_READS.get(operation) or action_call(operation, target)
             try:
                 if isinstance(method, Streaming):
                     async with aclosing(session.stream(method, request)) as items:

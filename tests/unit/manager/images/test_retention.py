@@ -10,16 +10,16 @@ from stackd.manager.images.retention import expired_images, retained_images
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec
 
 
-def test_nodes_keep_the_current_and_previous_images_and_those_of_the_rollback_target() -> None:
+def test_nodes_keep_the_current_and_previous_images_and_those_of_two_rollback_targets() -> None:
     cluster = ToyCluster()
     cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
-    for image in ("web:1", "docker.io/library/web:2"):
+    for image in ("web:0", "web:1", "docker.io/library/web:2"):
         cluster.run(a_spec(image), source="main")
         cluster.settle()
     for image in (BAD, "web:4", "web:5"):  # none of them gets the time to converge
         cluster.run(a_spec(image), source="main")
         cluster.rounds(1)
-    assert retained_images(cluster.view) == ("web:2", "web:5")  # web:4 never worked, so no rollback needs it
+    assert retained_images(cluster.view) == ("web:1", "web:2", "web:5")  # web:4 never worked, so no rollback needs it
 
 
 def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_references_them() -> None:
