@@ -291,7 +291,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
         case ConditionKind.PAUSED if is_retryable(view, service):
-            return f"fix the reported error and run `stackd service resume {service.name}`, or deploy a version that works"
+            retry = f"fix the reported error and run `stackd service resume {service.name}`, or deploy a version that works"
+            return f"{retry}, or roll back with `{rollback_command(view, service)}`" if _has_working_target(service) else retry
         case ConditionKind.PAUSED if not _has_working_target(service):
             return f"deploy a version that works; {logs}"
         case ConditionKind.PAUSED:
