@@ -18,7 +18,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from importlib.resources import files
 from pathlib import Path
@@ -26,12 +26,13 @@ from typing import NoReturn
 
 import click
 
+from stackd.api.control.service import TASKS, ListRequest
 from stackd.api.transport.paths import socket_path
-from stackd.base.errors import StackdError
+from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, exit_code, format_error
 from stackd.cli.core.exit import run_and_exit
-from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
 from stackd.cli.wait.progress import NullProgress
@@ -202,7 +203,7 @@ def _report_response(data_dir: Path, node: subprocess.Popen[bytes], url: str) ->
             lambda: wait_for(daemon, NullProgress(), RolloutExpectation(services=(SERVICE,)), CONVERGE_TIMEOUT), "converge"
         )
         try:
-            first_line = _wait_for_response(url, converged)
+            first_line = _wait_for_response(daemon, url, converged)
             click.echo(f"\n{url} responds: {first_line}\n")
             converged.result()
         except (RolloutFailed, RolloutTimedOut) as error:
@@ -223,7 +224,15 @@ def _wait_for_daemon(data_dir: Path, node: subprocess.Popen[bytes]) -> None:
         raise StackdError("demo.timeout", f"the node did not start within {START_SECONDS:g} s")
 
 
-def _wait_for_response(url: str, converged: Future[None]) -> str:
+def _check_pulls(daemon: Daemon) -> None:
+    """Raise RolloutFailed if a task can't be prepared. Its node would retry a pull for minutes, too long for a demo."""
+    with suppress(Unavailable):  # the daemon is still starting
+        for task in daemon.call(TASKS, ListRequest()).items:
+            if task.state == "preparing" and task.error:
+                raise RolloutFailed("rollout.failed", f"cannot start {task.name}: {task.error}")
+
+
+def _wait_for_response(daemon: Daemon, url: str, converged: Future[None]) -> str:
     """Poll the demo's web service at `url` until it responds, and return the first line of the body. `converged` completes when
     the service's rollout ends. Raises StackdError if the rollout fails or the service doesn't respond.
     """
@@ -237,6 +246,7 @@ def _wait_for_response(url: str, converged: Future[None]) -> str:
                 line = response.readline()
         except (OSError, HTTPException) as error:
             reason = error.reason if isinstance(error, urllib.error.URLError) else error
+            _check_pulls(daemon)
         return line is not None
 
     poll_until(lambda: responds() or converged.done(), math.inf, _POLL_INTERVAL_SECONDS)
