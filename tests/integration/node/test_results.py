@@ -62,11 +62,13 @@ def test_good_change_is_deployed_despite_a_failed_service_but_sync_converges_onl
     node.eventually(lambda: node.status().sources[0].state == "failed", "the update has failed")
     node.write("two.yaml", workers(name="two", replicas=1))
     node.converged("two_job")
-    node.eventually(lambda: node.status().sources[0].state == "failed", "the revision that includes both stacks has failed")
+    node.eventually(
+        lambda: node.status().sources[0].state == "converged", "the revision that adds the other stack has converged"
+    )
     status = node.status()
     assert (status.sources[0].standing, status.health, status.converged) == ("failed", "failed", False)
     node.write("one.yaml", workers(name="one", replicas=1))
-    node.eventually(lambda: node.status().sources[0].state == "converged", "the revision with the repair has converged")
+    node.eventually(lambda: node.status().sources[0].standing == "converged", "the revision with the repair has converged")
 
 
 def test_stack_is_not_pruned_when_its_directory_becomes_a_dangling_symlink(process_node: RunningNode) -> None:
