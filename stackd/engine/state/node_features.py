@@ -20,4 +20,7 @@ LEVEL_6_SPECS = "specs-level-6"
 LEVEL_7_SPECS = "specs-level-7"
 """Feature flag of nodes that know the fields of feature level 7 in task specs, assignments and routes."""
 
-SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS}
+LEVEL_8_SPECS = "specs-level-8"
+"""Feature flag of nodes that know the fields of feature level 8 in task specs, assignments and routes."""
+
+SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS}
