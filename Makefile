@@ -34,7 +34,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo lint quick test test-system test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak explore commits mutants mutants-quick release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
@@ -61,10 +61,13 @@ quick: lint      ## lint, and run the unit tests, a few simulations, the compati
 check: lint      ## lint, and run the unit and property tests with new random examples
 	$(BIN)/pytest -q $(PARALLEL) tests/unit tests/property $(ARGS)
 
-test: lint       ## lint, run every test that this machine supports, and list the skipped ones with the reason
+test: lint       ## lint, and run the tests that need no privileges, with real deployments from git
+	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt $(ARGS)
+
+test-system: $(STAMP)  ## run the other tests that this machine supports, and list the skipped ones; most need root
 	tests/all.sh $(BIN)/pytest
 
-test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for `make test`; needs root
+test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for CI; needs root
 	STACKD_LONG=1 $(if $(ARGS),$(BIN)/pytest -m long tests $(ARGS),tests/all.sh $(BIN)/pytest)
 
 test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
@@ -165,7 +168,7 @@ bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as J
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)
 
 corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd, `docker stack deploy` and Compose read real stack files
-	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus $(ARGS)
+	CORPUS=$(abspath $(or $(CORPUS),$(error name a folder of stack files: make corpus CORPUS=FOLDER))) $(BIN)/pytest -q -s tests/corpus $(ARGS)
 
 fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers
 	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)

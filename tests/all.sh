@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Usage: tests/all.sh PYTEST [PART...]. The parts are unit, simulation and integration; the default is all three.
-# With STACKD_LONG=1, only the tests marked `long` run.
+# Runs the tests that `make test` leaves out. With STACKD_LONG=1, only the tests marked `long` run.
 #
 # The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
 # folders run at once, each as a group with its own pytest. They don't use xdist, which kills its workers a few seconds after
@@ -18,6 +18,8 @@ done
 unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore)
 longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
+selection="not basic"
+[ -z "${STACKD_LONG:-}" ] || selection=long
 reports=$(mktemp -d)
 declare -A groups=() # process IDs by name
 failed=0
@@ -27,7 +29,7 @@ start() { # NAME COMMAND...: start a group in the background, as soon as fewer t
   echo "Starting $1"
   : >"$reports/$1"
   set -m # gives the job its own process group
-  "${@:2}" ${STACKD_LONG:+-m long} --durations=5 >"$reports/$1" 2>&1 </dev/null &
+  "${@:2}" -m "$selection" --durations=5 >"$reports/$1" 2>&1 </dev/null &
   groups[$1]=$!
   set +m
 }

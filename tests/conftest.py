@@ -10,6 +10,7 @@ import gc
 import os
 import resource
 import signal
+from pathlib import Path
 
 import hypothesis
 import pytest
@@ -47,6 +48,15 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 gc.set_threshold(20_000)
 
 _INTERRUPTION = Interruption()
+
+_BASIC_PATHS = tuple(Path(__file__).with_name("basic.txt").read_text().split())
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests of `make test`: those in basic.txt that need nothing but git. `make test-system` runs all others."""
+    needs = {need for mark in item.iter_markers("needs") for need in mark.args}
+    if item.nodeid.startswith(_BASIC_PATHS) and needs <= {"git"}:
+        item.add_marker("basic")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, unit, simulation, integration, chaos]
+        stage: [test, unit, simulation, integration, chaos]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}

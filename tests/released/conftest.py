@@ -9,7 +9,7 @@ import pytest
 from tests.released.releases import RELEASES, Release, ReleaseUnavailable, recorded_level
 
 _ONLY_LONG = sorted(RELEASES, key=recorded_level)[1:-1]
-"""An upgrade takes minutes, so `make test` runs only those from the oldest and the newest release."""
+"""An upgrade takes minutes, so `make test-system` runs only those from the oldest and the newest release."""
 
 _RELEASES = [pytest.param(commit, marks=[pytest.mark.long] if commit in _ONLY_LONG else []) for commit in RELEASES]
 

@@ -1,4 +1,4 @@
-"""Ctrl-C during `make test` leaves nothing running. `tests/all.sh` runs the real pytest here, on one small file per group."""
+"""Ctrl-C during `make test-system` leaves nothing running. `tests/all.sh` runs the real pytest, on one small file per group."""
 
 import os
 import signal

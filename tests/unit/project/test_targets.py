@@ -24,8 +24,8 @@ def test_github_workflow_and_the_release_run_cover_every_stage():
     listed = dict(re.findall(r"^  (\w+) +(.+)", subprocess.check_output([ROOT / ".ci/run", "--help"], text=True), re.MULTILINE))
     release = set(listed.pop("release").split())
     matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
-    assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"test"}
-    assert listed.keys() - release == {"lint", "unit", "simulation", "integration"}, "only the parts of `test` are left out"
+    assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"system"}
+    assert listed.keys() - release == {"unit", "simulation", "integration"}, "only the parts of `system` are left out"
 
 
 @pytest.mark.needs("actionlint")

@@ -41,7 +41,7 @@ def test_run_fails_for_an_unknown_part_a_killed_group_or_a_group_without_tests(t
     assert run_all(tmp_path, script, part).returncode == code
 
 
-@pytest.mark.parametrize("long", ["", "1"])
-def test_only_the_long_run_selects_by_marker(tmp_path, monkeypatch, long):
+@pytest.mark.parametrize(("long", "selection"), [("", "not basic"), ("1", "long")])
+def test_run_selects_the_long_tests_or_those_that_make_test_leaves_out(tmp_path, monkeypatch, long, selection):
     monkeypatch.setenv("STACKD_LONG", long)
-    assert ("-m long" in run_all(tmp_path, 'echo "$@"', "unit").stdout) == bool(long)
+    assert f"-m {selection} " in run_all(tmp_path, 'echo "$@"', "unit").stdout
