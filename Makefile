@@ -37,8 +37,16 @@ endef
 .PHONY: help env demo lint quick test test-system test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak explore commits mutants mutants-quick release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
+##@ Get started
+
 help:            ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
+	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 18 | tail -n +2
+
+demo: $(STAMP)   ## run one node with the hello stack and print its URL; Ctrl-C removes it (ARGS=--once: check and exit)
+	@$(BIN)/python -m stackd.cli.demo $(ARGS)
+
+test: lint       ## lint, and run the tests that need no privileges, with real deployments from git
+	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt $(ARGS)
 
 env: $(STAMP)    ## create the virtual environment in .venv
 
@@ -46,8 +54,10 @@ $(STAMP): pyproject.toml packaging/requirements-dev.txt
 	$(call environment,$(VENV),requirements-dev.txt)
 	@touch $@
 
-demo: $(STAMP)   ## run one node with the hello stack and print its URL; Ctrl-C removes it (ARGS=--once: check and exit)
-	@$(BIN)/python -m stackd.cli.demo $(ARGS)
+clean:           ## remove the virtual environment, the builds and the caches
+	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist *.egg-info stackd_*.deb
+
+##@ Check a change
 
 lint: $(STAMP)   ## check style, formatting, types and the import contracts
 	$(BIN)/ruff check .
@@ -61,11 +71,10 @@ quick: lint      ## lint, and run the unit tests, a few simulations, the compati
 check: lint      ## lint, and run the unit and property tests with new random examples
 	$(BIN)/pytest -q $(PARALLEL) tests/unit tests/property $(ARGS)
 
-test: lint       ## lint, and run the tests that need no privileges, with real deployments from git
-	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt $(ARGS)
-
 test-system: $(STAMP)  ## run the other tests that this machine supports, and list the skipped ones; most need root
 	tests/all.sh $(BIN)/pytest
+
+##@ Test before a release
 
 test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for CI; needs root
 	STACKD_LONG=1 $(if $(ARGS),$(BIN)/pytest -m long tests $(ARGS),tests/all.sh $(BIN)/pytest)
@@ -104,6 +113,97 @@ test-vm: deb     ## test the package on two Debian 13 virtual machines (ARGS='-k
 test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
 	tests/targets.sh
 
+check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries match enter.c and init.c
+	@for kept in $(GATE)/enter-* $(INIT)/init-*; do \
+	  cmp build/enter/$${kept##*/} $$kept || { echo "the binaries are out of date: run make enter"; exit 1; }; done
+
+##@ Search for faults
+
+explore: $(STAMP) ## DEPTH=2: search all short sequences of operations for violations of the guarantees (ARGS=--help)
+	$(BIN)/python -m tests.explore --depth $(or $(DEPTH),2) --seed $(or $(SEED),1) $(ARGS)
+
+soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
+	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
+
+soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
+	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
+
+commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
+	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
+
+fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers
+	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.fuzz.parsers --count $(or $(N),20000) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.fuzz.entry_points --count $(or $(N),20000) --seed $(or $(SEED),1)
+
+chaos: $(STAMP)  ## SEED=7 DURATION=120: inject faults into a real cluster during deployments; needs root and dockerd
+	$(BIN)/python -m tests.chaos.cluster.run --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
+
+chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: inject crashes, partitions and disk faults into real Raft members; needs root
+	$(BIN)/python -m tests.chaos.raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
+
+churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: start and stop tasks while daemons are killed, and check for leaks; needs root
+	@scratch=$$(mktemp -d) && unshare --net $(BIN)/python -m tests.chaos.network_churn $(or $(EXECUTOR),process) $$scratch/state \
+	  $(or $(CYCLES),500) $(or $(SEED),7); \
+	  code=$$?; rm -r $$scratch; exit $$code
+
+attack: $(STAMP) ## CONNECTIONS=10000: hold idle connections to the ports of a test manager; needs root
+	$(BIN)/python -m tests.chaos.connection_flood --connections $(or $(CONNECTIONS),10000)
+
+##@ Measure
+
+bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
+	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)
+
+corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd, `docker stack deploy` and Compose read real stack files
+	CORPUS=$(abspath $(or $(CORPUS),$(error name a folder of stack files: make corpus CORPUS=FOLDER))) $(BIN)/pytest -q -s tests/corpus $(ARGS)
+
+# ARGS go to tests/mutants/planted.py, and GENERATED to tests/mutants/generated.py.
+mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
+	$(BIN)/python -m tests.mutants.planted $(ARGS)
+	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60) $(GENERATED)
+
+mutants-quick: $(STAMP)  ## count the planted bugs that `make quick` detects (ARGS='--only TEXT')
+	$(BIN)/python -m tests.mutants.quick $(ARGS)
+
+##@ Build
+
+deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, for Debian 12 and 13
+	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
+
+# The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
+dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian package and their checksums
+	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
+	$(BIN)/python -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
+	$(BIN)/python $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
+	$(BIN)/python packaging/deb/build.py --out "$(DIST)" $(DEB_ARGS)
+	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
+
+build/docs/.installed: packaging/requirements-docs.txt
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/python $(PIP) install --no-compile --require-hashes --requirement $<
+	@touch $@
+
+docs: build/docs/.installed  ## build the manual into a searchable site in build/site; broken links fail the build
+	build/docs/bin/mkdocs build
+	@echo "To read it, run: $(PYTHON) -m http.server --bind 127.0.0.1 --directory build/site"
+
+##@ Regenerate committed files
+
+cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
+	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
+
+key-reference: $(STAMP)  ## write the table of plain keys into the JSON schema and docs/reference/stack-file.md
+	$(BIN)/python -m docs.key_reference
+
+lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
+	$(PYTHON) -m venv build/lock
+	build/lock/bin/python $(PIP) install uv
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra dns --extra notify
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
+	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
+
 build/zig-$(ZIG_VERSION)/.installed:
 	$(PYTHON) -m venv $(@D)
 	$(@D)/bin/python $(PIP) install ziglang==$(ZIG_VERSION)
@@ -126,91 +226,5 @@ enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## rebuild the binaries of the start gate 
 	cp $(GATE_BUILDS) $(GATE)/
 	cp $(INIT_BUILDS) $(INIT)/
 
-check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries match enter.c and init.c
-	@for kept in $(GATE)/enter-* $(INIT)/init-*; do \
-	  cmp build/enter/$${kept##*/} $$kept || { echo "the binaries are out of date: run make enter"; exit 1; }; done
-
-deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, for Debian 12 and 13
-	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
-
-# The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
-dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian package and their checksums
-	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
-	$(BIN)/python -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
-	$(BIN)/python $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
-	$(BIN)/python packaging/deb/build.py --out "$(DIST)" $(DEB_ARGS)
-	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
-
-lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
-	$(PYTHON) -m venv build/lock
-	build/lock/bin/python $(PIP) install uv
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra dns --extra notify
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
-	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
-
-cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
-	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
-
-key-reference: $(STAMP)  ## write the table of plain keys into the JSON schema and docs/reference/stack-file.md
-	$(BIN)/python -m docs.key_reference
-
-build/docs/.installed: packaging/requirements-docs.txt
-	$(PYTHON) -m venv $(@D)
-	$(@D)/bin/python $(PIP) install --no-compile --require-hashes --requirement $<
-	@touch $@
-
-docs: build/docs/.installed  ## build the manual into a searchable site in build/site; broken links fail the build
-	build/docs/bin/mkdocs build
-	@echo "To read it, run: $(PYTHON) -m http.server --bind 127.0.0.1 --directory build/site"
-
-bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
-	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)
-
-corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd, `docker stack deploy` and Compose read real stack files
-	CORPUS=$(abspath $(or $(CORPUS),$(error name a folder of stack files: make corpus CORPUS=FOLDER))) $(BIN)/pytest -q -s tests/corpus $(ARGS)
-
-fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers
-	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
-	$(BIN)/python -m tests.fuzz.parsers --count $(or $(N),20000) --seed $(or $(SEED),1)
-	$(BIN)/python -m tests.fuzz.entry_points --count $(or $(N),20000) --seed $(or $(SEED),1)
-
-soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
-	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
-
-chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: inject crashes, partitions and disk faults into real Raft members; needs root
-	$(BIN)/python -m tests.chaos.raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
-
-chaos: $(STAMP)  ## SEED=7 DURATION=120: inject faults into a real cluster during deployments; needs root and dockerd
-	$(BIN)/python -m tests.chaos.cluster.run --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
-
-churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: start and stop tasks while daemons are killed, and check for leaks; needs root
-	@scratch=$$(mktemp -d) && unshare --net $(BIN)/python -m tests.chaos.network_churn $(or $(EXECUTOR),process) $$scratch/state \
-	  $(or $(CYCLES),500) $(or $(SEED),7); \
-	  code=$$?; rm -r $$scratch; exit $$code
-
-attack: $(STAMP) ## CONNECTIONS=10000: hold idle connections to the ports of a test manager; needs root
-	$(BIN)/python -m tests.chaos.connection_flood --connections $(or $(CONNECTIONS),10000)
-
-soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
-	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
-
-explore: $(STAMP) ## DEPTH=2: search all short sequences of operations for violations of the guarantees (ARGS=--help)
-	$(BIN)/python -m tests.explore --depth $(or $(DEPTH),2) --seed $(or $(SEED),1) $(ARGS)
-
-commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
-	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
-
-# ARGS go to tests/mutants/planted.py, and GENERATED to tests/mutants/generated.py.
-mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
-	$(BIN)/python -m tests.mutants.planted $(ARGS)
-	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60) $(GENERATED)
-
-mutants-quick: $(STAMP)  ## count the planted bugs that `make quick` detects (ARGS='--only TEXT')
-	$(BIN)/python -m tests.mutants.quick $(ARGS)
-
 release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and data for the compatibility tests; needs root
 	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)
-
-clean:           ## remove the virtual environment, the builds and the caches
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist *.egg-info stackd_*.deb
