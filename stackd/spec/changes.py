@@ -36,6 +36,7 @@ _SECTIONS = {
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",
     "pin_image": "x-stackd.pin_image",
+    "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",
     "routes": "x-stackd.route",

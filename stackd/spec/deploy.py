@@ -12,6 +12,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from stackd.base.records import pairs
+from stackd.base.time import Duration
 from stackd.spec import constraints, shorthand
 from stackd.spec.canary import CanarySettings
 from stackd.spec.document import (
@@ -92,6 +93,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         rehearse=extension.rehearse if extension.backup else None,
         restores_missing=extension.when_missing == "restore" and extension.backup is not None,
         pin_image=bool(extension.pin_image),
+        max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )

@@ -253,6 +253,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     dialect: str = ""
     when_missing: str = ""
     rehearse: RehearsalSettings | None = None
+    max_restart_delay: Duration | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

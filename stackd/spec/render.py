@@ -140,6 +140,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "pin_image": section.pin_image,
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
+        "max_restart_delay": None if section.max_restart_delay is None else duration_text(section.max_restart_delay),
         "docker_socket": section.docker_socket,
         "volumes": volumes,
         "update": {**deadline, **canary} or None,

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import logging
 
+from msgspec.structs import replace
+
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
 from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.restart_rules import allows_restart, counted_restarts
+from stackd.engine.state.restart_rules import allows_restart, count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 
 log = logging.getLogger(__name__)
@@ -22,6 +24,8 @@ class OfflineRestarts:
         self._tasks = tasks
         self._clock = clock
         self._attempts: dict[TaskId, tuple[Instant, ...]] = {}
+        self._last: dict[TaskId, tuple[Instant, int]] = {}
+        """The time of each task's last restart, and the length of its crash loop then."""
 
     def ended(self) -> list[TaskRunner]:
         """Return the tasks of services that should run, but have ended. Jobs and tasks that were handed over are left out."""
@@ -48,12 +52,17 @@ class OfflineRestarts:
         """Restart the tasks that may, once their delay has passed."""
         now = self._clock.now()
         self._attempts = {id: times for id, times in self._attempts.items() if self._tasks.runner(id)}
+        self._last = {id: last for id, last in self._last.items() if self._tasks.runner(id)}
         for runner in self.ended():
             policy = runner.spec.restart
-            if not (0 <= now - runner.status.at < policy.delay_ns or self.obstacle(runner)):
+            restarted_at, before = self._last.get(runner.assignment.id, (Instant(0), 0))
+            short_runs = count_short_runs(before, replace(runner.status, running_at=restarted_at))
+            delay = restart_delay(policy, runner.assignment.max_restart_delay_ns, short_runs)
+            if not (0 <= now - runner.status.at < delay or self.obstacle(runner)):
                 log.warning("restarting a task without a leader: task=%s error=%s", runner.assignment.name, runner.status.error)
                 if not runner.status.is_interrupted:
                     self._attempts[runner.assignment.id] = counted_restarts(policy, (*self._used(runner), now), now)
+                self._last[runner.assignment.id] = now, short_runs
                 self._tasks.restart(runner)
 
     def _used(self, runner: TaskRunner) -> tuple[Instant, ...]:

@@ -78,6 +78,7 @@ class Assignment(Record):
     restarts: tuple[Instant, ...] = ()
     early_check: EarlyCheck | None = None
     is_untried: bool = False
+    max_restart_delay_ns: Duration = Duration(0)
 
     @property
     def name(self) -> str:

@@ -26,8 +26,15 @@ from stackd.engine.orchestrate.stop_order import attempts_holding_drain
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
 from stackd.engine.slots.readiness import is_ready, takes_over_at
-from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
-from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
+from stackd.engine.slots.restart_attempts import (
+    attempts_after,
+    attempts_so_far,
+    delay_after,
+    failure_count,
+    last_attempt,
+    short_runs_after,
+)
+from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.slot_set import SlotSet, task_name
@@ -257,7 +264,7 @@ def _prepare_again(slots: SlotSet, slot: Slot, failed: Task, reason: str) -> Non
 
     The rolling update or the move to another node that created the failed task decides when the new one starts.
     """
-    due = after(slots.draft.now, restart_policy_of(slots.draft, failed).delay_ns)
+    due = after(slots.draft.now, delay_after(slots.draft, slots.service, failed))
     slots.create_task(
         slot.key,
         reason,
@@ -268,6 +275,7 @@ def _prepare_again(slots: SlotSet, slot: Slot, failed: Task, reason: str) -> Non
         order=failed.order,
         overlap_until=failed.overlap_until,
         failures=failure_count(slots.draft, slots.service, failed),
+        short_runs=short_runs_after(slots.draft, slots.service, failed),
         gate=StartGate(not_before=due),
     )
     slots.draft.wake(due, slots.service.id)
@@ -298,7 +306,7 @@ def _make_successor(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None
     draft, service = slots.draft, slots.service
     node = draft.nodes.get(task.node_id)
     drained = node is not None and node.availability is Availability.DRAIN
-    delay = 0 if drained else restart_policy_of(draft, task).delay_ns
+    delay = 0 if drained else delay_after(draft, service, task)
     rollout = active_rollout(draft, service)
     uncounted = rollout is not None and task.rollout == rollout.generation and task.id not in rollout.failed
     successor = slots.create_task(
@@ -309,6 +317,7 @@ def _make_successor(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None
         replaces=task.replaces if uncounted else None,
         restarts=attempts_after(draft, service, task),
         failures=failure_count(draft, service, task),
+        short_runs=short_runs_after(draft, service, task),
     )
     slots.start(successor, reason, max(after(draft.now, delay), fence_end(draft, task)))
     draft.event("task.restarted", task_name(service, task), f"restarting in {delay / 1e9:g} s: {reason}", stack=service.stack)

@@ -195,5 +195,6 @@ def extend_deadlines(draft: Draft) -> None:
 def with_time_to_recover(view: View, service: Service, outcome: ServiceOutcome) -> ServiceOutcome:
     """Reopen the outcome of a service that had missed its deadline, for as long as its next attempt needs."""
     spec = spec_of(view, service.spec)
-    needed = Duration(min(RECOVERY_TIME + spec.restart.delay_ns + start_period(spec), _allowed_time(view, service)))
+    delay = max(spec.restart.delay_ns, service.settings.max_restart_delay_ns)
+    needed = Duration(min(RECOVERY_TIME + delay + start_period(spec), _allowed_time(view, service)))
     return replace(outcome, state=OutcomeState.ROLLING, cause=None, deadline=Deadline(left_ns=needed))

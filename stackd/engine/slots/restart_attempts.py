@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.restart_rules import counted_restarts
+from stackd.engine.state.restart_rules import count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 
@@ -14,6 +14,17 @@ from stackd.engine.state.view import View
 def failure_count(view: View, service: Service, task: Task) -> int:
     """Return the number of failed tasks of the service's current spec in the slot, including `task`."""
     return task.failures + view.status_of(task.id).has_failed if task.spec == service.spec else 0
+
+
+def short_runs_after(view: View, service: Service, task: Task) -> int:
+    """Return the length of the crash loop that the replacement of `task` inherits. A spec change ends it."""
+    return count_short_runs(task.short_runs, view.status_of(task.id)) if task.spec == service.spec else 0
+
+
+def delay_after(view: View, service: Service, task: Task) -> Duration:
+    """Return how long the replacement of `task` waits before it starts."""
+    limit = service.settings.max_restart_delay_ns
+    return restart_delay(restart_policy_of(view, task), limit, short_runs_after(view, service, task))
 
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:

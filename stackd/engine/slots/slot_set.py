@@ -125,6 +125,7 @@ class SlotSet:
         order: UpdateOrder | None = None,
         overlap_until: Instant | None = None,
         failures: int = 0,
+        short_runs: int = 0,
         gate: StartGate | None = None,
         is_canary: bool = False,
     ) -> Task:
@@ -152,6 +153,7 @@ class SlotSet:
             order=order,
             overlap_until=overlap_until or Instant(0),
             failures=failures,
+            short_runs=short_runs,
             why_made=truncate_middle(reason, REASON_LENGTH),
             failing_since=self._first_failure(key) if failures else Instant(0),
             is_canary=is_canary,

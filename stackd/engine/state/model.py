@@ -404,6 +404,8 @@ class Task(Record, tag="task"):
     stranded: Annotated[Stranded | None, since(7)] = None
     """Set from the task's eviction from a silent node until it is replaced or adopted."""
     early_check: Annotated[EarlyCheck | None, since(7)] = None
+    short_runs: Annotated[int, since(8)] = 0
+    """The number of tasks in a row before this one that ended soon after their start (`restart_rules.count_short_runs`)."""
 
     @property
     def key(self) -> str:

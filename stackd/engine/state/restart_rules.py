@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.base.time import Instant
+from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
@@ -17,6 +17,11 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
+
+SHORT_RUN = Duration(60 * SECOND)
+"""A task that has run for this long ends a crash loop."""
+
+_MAX_DOUBLINGS = 32
 
 
 def allows_restart(policy: RestartPolicy, ended: TaskStatus, restarts: tuple[Instant, ...]) -> bool:
@@ -37,6 +42,20 @@ def counted_restarts(policy: RestartPolicy, restarts: tuple[Instant, ...], ended
     if policy.window_ns:
         restarts = tuple(at for at in restarts if at > ended_at - policy.window_ns)
     return restarts[-policy.max_attempts :]
+
+
+def count_short_runs(before: int, ended: TaskStatus) -> int:
+    """Return the length of a replica's crash loop, including the task that has ended, or 0 if that task is no part of one."""
+    has_lasted = ended.running_at and ended.at - ended.running_at >= SHORT_RUN
+    return 0 if has_lasted or ended.is_interrupted or ended.state not in SELF_TERMINATED else before + 1
+
+
+def restart_delay(policy: RestartPolicy, limit: Duration, short_runs: int) -> Duration:
+    """Return the policy's delay, doubled for each short run after the first, up to `limit`. No delay grows like one second."""
+    if short_runs <= 1:
+        return policy.delay_ns
+    doubled = (policy.delay_ns or SECOND) << min(short_runs - 1, _MAX_DOUBLINGS)
+    return Duration(max(policy.delay_ns, min(doubled, limit)))
 
 
 def has_movable_data(spec: TaskSpec, settings: ServiceSettings) -> bool:

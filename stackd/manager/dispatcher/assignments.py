@@ -18,7 +18,7 @@ import msgspec
 from stackd.api.agent.messages import Assignment, Assignments, FileContent, SpecContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.data_identity import (
@@ -291,6 +291,7 @@ class NodeAssignments:
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,
+            max_restart_delay_ns=service.settings.max_restart_delay_ns if service else Duration(0),
             is_untried=self._is_untried(service, task),
         )
 

@@ -67,6 +67,7 @@ def _common(fields: Fields) -> Extension:
         pin_image=fields.read("pin_image", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),
+        max_restart_delay=fields.read("max_restart_delay", duration, None),
         docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),
         when_lost=volumes.read("when_lost", lambda field: field.choice(tuple(WhenLost)), ""),
         when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),

@@ -164,6 +164,8 @@ class ServiceSettings(Record):
     project_node: Annotated[str, since(7)] = ""
     """The ID of the node on which `stackd apply` ran, if the service mounts folders of that host."""
     rehearse: Annotated[RehearsalSettings | None, since(7)] = None
+    max_restart_delay_ns: Annotated[Duration, since(8)] = Duration(0)
+    """The limit up to which the restart delay doubles in a crash loop. With 0, the delay is constant."""
 
 
 class KeyEffect(enum.StrEnum):

@@ -5,8 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
-from stackd.engine.admit.inputs import ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
+from stackd.engine.admit.inputs import RaiseLevel, ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.restart_rules import counted_restarts
 from stackd.engine.state.task_state import TaskState
@@ -52,6 +53,31 @@ def test_node_prepares_the_replacement_task_during_the_restart_delay() -> None:
     assert (successor.desired, cluster.state(successor)) == (TaskState.READY, TaskState.READY)
     cluster.until(lambda: bool(cluster.running()))
     assert cluster.view.status_of(successor.id).running_at >= failed_at + FIVE_SECONDS
+
+
+def delay_after_failure(cluster: ToyCluster) -> float:
+    """Fail the running task, wait for its replacement, and return the seconds for which that was held."""
+    fail(cluster)
+    gate = cluster.tasks()[-1].gate
+    delay = gate.not_before - cluster.now if gate else 0
+    cluster.now += delay
+    cluster.until(lambda: bool(cluster.running()))
+    return delay / SECOND
+
+
+@pytest.mark.parametrize(
+    ("delay", "limit", "expected"),
+    [(5, 60, [5, 10, 20, 40, 60, 60, 60]), (5, 0, [5, 5, 5]), (0, 5, [0, 2, 4, 5]), (90, 60, [90, 90])],
+)
+def test_restart_delay_doubles_up_to_its_limit_until_a_task_lasts(delay: int, limit: int, expected: list[int]) -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    backs_off = msgspec.structs.replace(settings(1), max_restart_delay_ns=limit * SECOND)
+    cluster.run(a_spec("v1", restart=policy(delay_ns=delay * SECOND)), backs_off)
+    cluster.rounds(4)
+    assert [delay_after_failure(cluster) for _ in expected] == expected
+    cluster.now += MINUTE
+    assert delay_after_failure(cluster) == delay
 
 
 def test_restart_delay_survives_a_leader_change() -> None:
