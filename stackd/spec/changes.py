@@ -33,6 +33,8 @@ _SECTIONS = {
     "backup": "x-stackd.backup",
     "rehearse": "x-stackd.rehearse",
     "restores_missing": "x-stackd.volumes.when_missing",
+    "host_folders": "x-stackd.volumes.host_folders",
+    "shares_data": "x-stackd.volumes.shared",
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",
     "pin_image": "x-stackd.pin_image",

@@ -42,6 +42,7 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
+from stackd.spec.stack.service import HostFolders
 
 E = TypeVar("E", bound=StrEnum)
 
@@ -92,6 +93,8 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         backup=extension.backup,
         rehearse=extension.rehearse if extension.backup else None,
         restores_missing=extension.when_missing == "restore" and extension.backup is not None,
+        host_folders=HostFolders(extension.host_folders) if extension.host_folders in tuple(HostFolders) else None,
+        shares_data=bool(extension.shared),
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),

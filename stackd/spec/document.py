@@ -254,6 +254,8 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     when_missing: str = ""
     rehearse: RehearsalSettings | None = None
     max_restart_delay: Duration | None = None
+    host_folders: str = ""
+    shared: bool | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -28,7 +28,7 @@ _FOLDED = frozenset({"env_file"})
 
 _FLATTENED: dict[str, dict[str, Any]] = {
     "update": {"progress_deadline": None, "canary": None},
-    "volumes": {"when_lost": "", "when_missing": ""},
+    "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "shared": None},
 }
 """The sections of `x-stackd` whose keys are stored in the extension itself, with their defaults."""
 

@@ -133,7 +133,8 @@ class _Renderer:
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
-    volumes = {name: value for name in ("when_lost", "when_missing") if (value := getattr(section, name))} or None
+    volume_keys = ("when_lost", "when_missing", "host_folders", "shared")
+    volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
     keys = {
         "executor": section.executor,
         "fence": section.fence,

@@ -60,6 +60,13 @@ class FoundCopy(Record):
     is_in_use: bool = False
 
 
+class DataMount(Record):
+    """A node's report that a task keeps data at `target`, in the host folder or anonymous volume `name`."""
+
+    name: str
+    target: str
+
+
 class Mismatch(enum.StrEnum):
     """The ways in which a disk can contradict the cluster's record. Each value completes "volume NAME on NODE"."""
 

@@ -13,7 +13,7 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.canary import Canary
-from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, FoundCopy
+from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, DataMount, FoundCopy
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -120,6 +120,10 @@ class TaskStatus(Record, tag="task-status"):
     """True if the task is FAILED only because its host or Docker Engine has stopped it."""
     lacks_image: Annotated[bool, since(8)] = False
     """True while its node retries a failed pull, and if the task was stopped meanwhile."""
+    data: Annotated[tuple[DataMount, ...], since(8)] = ()
+    """The data that the spec alone doesn't show: writable folders on the node's own disks, and kept anonymous volumes."""
+    new_volumes: Annotated[tuple[str, ...], since(8)] = ()
+    """The named volumes that its node didn't have before."""
 
     @property
     def has_failed(self) -> bool:
@@ -212,7 +216,7 @@ class VolumeBackup(Record):
 
 
 class Volume(Record, tag="volume"):
-    """The copy of a named volume on one node.
+    """The copy of a volume or host folder on one node (`task_data`).
 
     - `holders`: the slots whose data it contains. A copy without holders is stale: it is kept and listed, but never mounted.
     - `since`: the time at which a task first ran with it, or 0 if it has no data yet.
@@ -224,6 +228,9 @@ class Volume(Record, tag="volume"):
     - `identity`, `confirmed`: the identity of its data, and the last mark on its disk that agreed with it (`data_identity`).
     - `found`, `found_at`: its node's last report, or None if there is none, and the time at which that changed.
     - `candidacy`: set if it has no holders, but is not stale.
+    - `target`: for a kept anonymous volume, the path at which it is mounted.
+    - `abandoned_by`: the replica that went on elsewhere without its latest writes, after a failover or a restore.
+    - `started_empty`: stackd has created it, and no user has chosen its data since.
     """
 
     needs_level: ClassVar[int] = 2
@@ -242,6 +249,9 @@ class Volume(Record, tag="volume"):
     found: Annotated[FoundCopy | None, since(DATA_IDENTITY_LEVEL)] = None
     found_at: Annotated[Instant, since(DATA_IDENTITY_LEVEL)] = Instant(0)
     candidacy: Annotated[Candidacy | None, since(DATA_IDENTITY_LEVEL)] = None
+    target: Annotated[str, since(8)] = ""
+    abandoned_by: Annotated[Holder | None, since(8)] = None
+    started_empty: Annotated[bool, since(8)] = False
 
     @property
     def key(self) -> str:

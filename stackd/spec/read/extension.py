@@ -20,6 +20,7 @@ from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
+from stackd.spec.stack.service import HostFolders
 from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
@@ -71,6 +72,8 @@ def _common(fields: Fields) -> Extension:
         docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),
         when_lost=volumes.read("when_lost", lambda field: field.choice(tuple(WhenLost)), ""),
         when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),
+        host_folders=volumes.read("host_folders", lambda field: field.choice(tuple(HostFolders)), ""),
+        shared=volumes.read("shared", Value.boolean, None),
     )
 
 

@@ -174,7 +174,7 @@ ROUTE = _keys(
 
 FORWARD_AUTH = _keys("url headers sign_in")
 
-VOLUMES_EXTENSION = _keys("when_lost when_missing")
+VOLUMES_EXTENSION = _keys("when_lost when_missing host_folders shared")
 
 RUN = _keys("schedule time_zone timeout")
 

@@ -90,6 +90,13 @@ class WhenLost(enum.StrEnum):
 members_since(5, WhenLost.RESTORE)
 
 
+class HostFolders(enum.StrEnum):
+    """Whether a writable folder on a node's own disk has data that only this node has, or is kept in step by the user."""
+
+    LOCAL = "local"
+    SYNCED = "synced"
+
+
 class Keep(Record):
     """The retention policy for backups: the `last` N, plus the latest of each of N days, weeks and months. All zeros keeps
     everything.
@@ -166,6 +173,10 @@ class ServiceSettings(Record):
     rehearse: Annotated[RehearsalSettings | None, since(7)] = None
     max_restart_delay_ns: Annotated[Duration, since(8)] = Duration(0)
     """The limit up to which the restart delay doubles in a crash loop. With 0, the delay is constant."""
+    host_folders: Annotated[HostFolders | None, since(8)] = None
+    """None leaves it to the dialect (`engine.state.task_data`)."""
+    shares_data: Annotated[bool, since(8)] = False
+    """Several tasks are meant to write to the same volume or host folder."""
 
 
 class KeyEffect(enum.StrEnum):
