@@ -35,6 +35,14 @@ class TaskContainer:
         self._task_id = task_id
         self._pending: Future[Any] | None = None
 
+    @property
+    def is_released(self) -> bool:
+        """Return True if the container was taken over from Compose or Swarm and is being handed back, so it must keep running
+        after the task is removed.
+        """
+        adopted = self._host.adoption.store.adopted_by(self._task_id)
+        return adopted is not None and adopted.released
+
     async def refresh(self, watched: WatchedContainer) -> ContainerInfo | None:
         """Run `docker inspect` on a container and update the state cached in `watched`. Return None if the container no longer
         exists.
@@ -102,6 +110,14 @@ class TaskContainer:
                     await change.wait()
         except TimeoutError:
             return
+
+    async def wait_started(self, watched: WatchedContainer) -> None:
+        """Wait until the container has started or ended."""
+        while True:
+            change = watched.next_change()
+            if await self.has_ended(watched) or watched.started:
+                return
+            await change.wait()
 
     async def has_ended(self, watched: WatchedContainer) -> bool:
         """Return True if the container has exited. Inspect it first if events may have been missed."""

@@ -8,8 +8,9 @@ network, so a restarted daemon can recover that state.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Network
 
 from stackd.agent.executor.base import TaskContext
@@ -86,6 +87,15 @@ class BridgeNetworks:
     def clear_cache(self) -> None:
         """Clear the cache of existing networks, for example after a reconnect to Docker."""
         self._known.clear()
+
+    @contextlib.contextmanager
+    def clearing_cache_on_failure(self) -> Iterator[None]:
+        """Clear the cache if the block fails, because another program may have removed a network."""
+        try:
+            yield
+        except TaskFault:
+            self.clear_cache()
+            raise
 
     def engine_name(self, network: str) -> str:
         """Return the Docker name of a cluster network."""
