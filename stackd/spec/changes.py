@@ -41,6 +41,8 @@ _SECTIONS = {
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",
+    "update_group": "x-stackd.update.group",
+    "unhealthy": "x-stackd.unhealthy",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
     "exposed_ports": "expose",

@@ -98,6 +98,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),
+        update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
 

@@ -256,6 +256,8 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     max_restart_delay: Duration | None = None
     host_folders: str = ""
     shared: bool | None = None
+    unhealthy: str = ""
+    group: str | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -132,6 +132,7 @@ class _Renderer:
 
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
+    group = {} if section.group is None else {"group": section.group}
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
     volume_keys = ("when_lost", "when_missing", "host_folders", "shared")
     volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
@@ -142,9 +143,10 @@ def _extension(section: Extension) -> dict[str, Any]:
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
         "max_restart_delay": None if section.max_restart_delay is None else duration_text(section.max_restart_delay),
+        "unhealthy": section.unhealthy,
         "docker_socket": section.docker_socket,
         "volumes": volumes,
-        "update": {**deadline, **canary} or None,
+        "update": {**deadline, **canary, **group} or None,
         "run": section.run if isinstance(section.run, str) else _record(section.run),
         "backup": _backup(section.backup) if section.backup is not None else None,
         "confirm": list(section.confirm),

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import TaskContext
-from stackd.spec.stack import Lifecycle, Mount, MountType
+from stackd.spec.stack import Mount, MountType
 
 
 def kills_unhealthy(context: TaskContext) -> bool:
-    return context.spec.lifecycle is not Lifecycle.COMPOSE
+    return not context.spec.keeps_unhealthy
 
 
 def service_names(context: TaskContext) -> str:

@@ -23,6 +23,9 @@ def check_jobs(document: StackDocument, problems: PathProblems) -> None:
             _check_triggered(service, problems)
         else:
             _check_cronjob_labels(service, problems)
+        if service.extension.group and mode_of(service) in JOB_MODES:
+            path = f"{service.path}.x-stackd.update.group"
+            problems.key_error("spec.deploy.mode", f"{path}: a job cannot be a member of a group", path, "remove the key")
         for name in sorted(triggered.intersection(service.depends_on)):
             path = f"{service.path}.depends_on"
             message = f'{path}: "{name}" runs on a schedule or by hand, so a deployment cannot wait for it'

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.base.time import Duration
 from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
-from stackd.spec.document import CanaryDocument, Extension, Located
+from stackd.spec.document import Extension, Located
 from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
@@ -40,14 +39,21 @@ def read_stack_extension(value: Value) -> Extension:
 
 def read_service_extension(value: Value) -> Extension:
     fields = value.fields(keys.SERVICE_EXTENSION)
-    deadline, canary = _update(fields["update"]) if "update" in fields else (None, None)
+    update = fields.read("update", lambda field: field.fields(keys.UPDATE_EXTENSION), Fields({}))
     run = read_run(fields["run"]) if "run" in fields else ""
     backup = fields.read("backup", read_backup, None)
     none: tuple[Located[Route], ...] = ()
     routes = fields.read("route", read_routes, none)
     confirm = _confirmed_keys(fields["confirm"]) if "confirm" in fields else ()
     return replace(
-        _common(fields), progress_deadline=deadline, canary=canary, run=run, backup=backup, routes=routes, confirm=confirm
+        _common(fields),
+        progress_deadline=update.read("progress_deadline", duration, None),
+        canary=update.read("canary", read_canary, None),
+        group=update.read("group", Value.text, None),
+        run=run,
+        backup=backup,
+        routes=routes,
+        confirm=confirm,
     )
 
 
@@ -70,13 +76,9 @@ def _common(fields: Fields) -> Extension:
         drain_time=fields.read("drain_time", duration, None),
         max_restart_delay=fields.read("max_restart_delay", duration, None),
         docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),
+        unhealthy=fields.read("unhealthy", lambda field: field.choice(("replace", "keep")), ""),
         when_lost=volumes.read("when_lost", lambda field: field.choice(tuple(WhenLost)), ""),
         when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),
         host_folders=volumes.read("host_folders", lambda field: field.choice(tuple(HostFolders)), ""),
         shared=volumes.read("shared", Value.boolean, None),
     )
-
-
-def _update(value: Value) -> tuple[Duration | None, CanaryDocument | None]:
-    fields = value.fields(keys.UPDATE_EXTENSION)
-    return fields.read("progress_deadline", duration, None), fields.read("canary", read_canary, None)

@@ -141,7 +141,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence pin_image drain drain_time max_restart_delay docker_socket dialect env_file rehearse volumes",
+    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket dialect env_file rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -150,7 +150,8 @@ STACK_EXTENSION = _keys(
 )
 
 SERVICE_EXTENSION = _keys(
-    "executor fence pin_image drain drain_time max_restart_delay docker_socket volumes update run backup confirm route",
+    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
+    " backup confirm route",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
@@ -159,7 +160,7 @@ SERVICE_EXTENSION = _keys(
     wave=_ORDER,
 )
 
-UPDATE_EXTENSION = _keys("progress_deadline canary")
+UPDATE_EXTENSION = _keys("progress_deadline canary group")
 
 CANARY = _keys("tasks time then")
 

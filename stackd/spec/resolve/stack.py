@@ -48,6 +48,7 @@ from stackd.spec.stack import (
     ServiceSpec,
     StackSpec,
     TaskSpec,
+    WhenUnhealthy,
 )
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
@@ -152,6 +153,7 @@ class _Resolver:
             executor=service.extension.executor,
             fence=bool(service.extension.fence),
             drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
+            unhealthy=enum_or_default(WhenUnhealthy, service.extension.unhealthy, WhenUnhealthy.UNSET),
             docker_socket=service.extension.docker_socket if mounts_usual_socket(container.mounts) else "",
         )
         settings = settings_of(service)

@@ -177,6 +177,8 @@ class ServiceSettings(Record):
     """None leaves it to the dialect (`engine.state.task_data`)."""
     shares_data: Annotated[bool, since(8)] = False
     """Several tasks are meant to write to the same volume or host folder."""
+    update_group: Annotated[str, since(8)] = ""
+    """The services of a stack that have the same group stop their members in turn (`engine.slots.members`)."""
 
 
 class KeyEffect(enum.StrEnum):

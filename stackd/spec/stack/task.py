@@ -138,6 +138,14 @@ class Lifecycle(enum.StrEnum):
     COMPOSE = "compose"
 
 
+class WhenUnhealthy(enum.StrEnum):
+    """The values of `x-stackd.unhealthy`. Without one, the life cycle decides."""
+
+    UNSET = ""
+    REPLACE = "replace"
+    KEEP = "keep"
+
+
 class TaskSpec(Record):
     """All settings of a service whose change replaces its tasks.
 
@@ -163,3 +171,9 @@ class TaskSpec(Record):
     network_of: Annotated[str, since(6)] = ""
     """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
     lifecycle: Annotated[Lifecycle, since(7)] = Lifecycle.SWARM
+    unhealthy: Annotated[WhenUnhealthy, since(8)] = WhenUnhealthy.UNSET
+
+    @property
+    def keeps_unhealthy(self) -> bool:
+        """Return True if a task whose health check fails is left running."""
+        return self.unhealthy is WhenUnhealthy.KEEP if self.unhealthy else self.lifecycle is Lifecycle.COMPOSE

@@ -152,7 +152,8 @@ services:
     x-stackd:
       drain: start-first
       executor: process
-      update: {progress_deadline: 1h}
+      update: {progress_deadline: 1h, group: web}
+      unhealthy: keep
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,
         before_update: true}
       route: 'shop.example.com:8080'

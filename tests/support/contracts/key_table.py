@@ -734,6 +734,7 @@ def _task() -> tuple[Key, ...]:
             "x-stackd.dialect",
             **both(Note("selects the rules for anonymous volumes and unhealthy tasks")),
         ),
+        Key("TaskSpec.unhealthy", "x-stackd.unhealthy", **both(Note("`keep` leaves an unhealthy task running"))),
         Key("TaskSpec.force", "(forced updates)", **ENGINE),
         Key(
             "TaskSpec.drain_time_ns",
