@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Instant
-from stackd.engine.orchestrate.stop_order import attempts_holding_drain
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -130,7 +129,7 @@ def _may_be_moved(view: View, task: Task) -> bool:
     service = view.services.get(task.service_id)
     if service is None or service.frozen or service.settings.drain_start_first:
         return False
-    if attempts_holding_drain(view, service, task):
+    if task.held_since and any(_runs_job(view, one) for one in (service, *view.dependents_of(service))):
         return False
     attempts = (one for one in view.transitioning_tasks(service.id) if one.replaces == task.id)
     if service.settings.update.order is UpdateOrder.START_FIRST and any(
@@ -138,6 +137,11 @@ def _may_be_moved(view: View, task: Task) -> bool:
     ):
         return False  # it is being moved start-first
     return task.desired <= TaskState.COMPLETE and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING
+
+
+def _runs_job(view: View, service: Service) -> bool:
+    states = (view.status_of(task.id).state for task in view.tasks_of_service(service.id))
+    return service.is_deployed_job and any(TaskState.ASSIGNED <= state <= TaskState.RUNNING for state in states)
 
 
 def _task_violations(past: View, present: View, task: Task) -> Iterator[str]:

@@ -27,8 +27,8 @@ def _reconcile_node(slots: SlotSet, node: Node) -> None:
         return  # its tasks have already been stopped
     if not node_matches(draft, slots.wanted.spec, node.id):
         for task in slot.live if slot else ():
-            if is_paused(draft, node.id) and task.spec == slots.service.spec:
-                continue  # only the node changed, and a paused node keeps its tasks
+            if task.held_since or (is_paused(draft, node.id) and task.spec == slots.service.spec):
+                continue  # only the node changed, and it is paused or a migration needs the task
             slots.stop(task, "the node no longer satisfies the service's constraints")
         return
     if is_paused(draft, node.id) or node_condition(draft, node.id):

@@ -22,7 +22,7 @@ import msgspec
 
 from stackd.base.time import Instant, after
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at
-from stackd.engine.orchestrate.stop_order import attempts_holding_drain
+from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
 from stackd.engine.slots.readiness import is_ready, takes_over_at
@@ -131,10 +131,7 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
     draft, service = slots.draft, slots.service
     for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
         reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
-        if not reason or task not in slot.live:
-            continue
-        if attempts := attempts_holding_drain(draft, service, task):
-            draft.wake(next_review(draft, attempts), service.id)
+        if task not in slot.live or _stays_for_migration(slots, task, must_leave=bool(reason)) or not reason:
             continue
         if not is_lost(draft, task):
             if any(is_move_replacement(other) and other.replaces == task.id for other in slot.live):
@@ -155,6 +152,16 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
             slots.stop(task, reason)
         else:
             _replace(own, slot, leaving, reason, evicted=True)
+
+
+def _stays_for_migration(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
+    """Record and return whether a task's eviction waits for a migration."""
+    draft = slots.draft
+    attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
+    if attempts or task.held_since:
+        slots.change(task, held_since=eviction_version(draft, task) if attempts else 0)
+        draft.wake(next_review(draft, attempts), slots.service.id)
+    return bool(attempts)
 
 
 def _leave_failed_pulls(slots: SlotSet, slot: Slot) -> None:

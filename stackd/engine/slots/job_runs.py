@@ -18,7 +18,7 @@ from stackd.engine.slots.slots import (
     slots_of,
     spec_of,
 )
-from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey
+from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.run_outcomes import RunOutcome
 from stackd.engine.state.task_state import TaskState, is_terminal
@@ -169,4 +169,5 @@ def wanted_completions(view: View, service: Service) -> int:
     """Return the number of completions that a job needs. A global job counts the eligible nodes and those already completed."""
     if service.settings.mode is ServiceMode.REPLICATED_JOB:
         return service.settings.replicas
-    return len({*wanted_slots(view, service), *runs_of(view, service).completed})
+    finishing = (slot_key(task) for task in view.tasks_held_for_migrations() if task.service_id == service.id)
+    return len({*wanted_slots(view, service), *runs_of(view, service).completed, *finishing})

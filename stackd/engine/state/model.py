@@ -406,6 +406,8 @@ class Task(Record, tag="task"):
     early_check: Annotated[EarlyCheck | None, since(7)] = None
     short_runs: Annotated[int, since(8)] = 0
     """The number of tasks in a row before this one that ended soon after their start (`restart_rules.count_short_runs`)."""
+    held_since: Annotated[int, since(8)] = 0
+    """The state version at which the task had to leave its node, while it stays there for a migration. Otherwise 0."""
 
     @property
     def key(self) -> str:

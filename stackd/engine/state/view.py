@@ -44,7 +44,7 @@ from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import Availability, NodeState, RevisionState
+from stackd.engine.state.values import NodeState, RevisionState
 
 R = TypeVar("R")
 
@@ -104,7 +104,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             leaving = (f"leaving:{row.service_id}",) if row.desired is TaskState.REMOVE else ()
             unplaced = (f"unplaced:{row.service_id}",) if not row.node_id and row.desired <= TaskState.COMPLETE else ()
             stranded = (f"stranded:{row.service_id}",) if row.stranded is not None else ()
-            buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced, *stranded)
+            held = ("held-evictions",) if row.held_since and row.desired <= TaskState.COMPLETE else ()
+            buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced, *stranded, *held)
             if row.replaces or row.gate is not None:
                 return (*buckets, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
             is_transitioning = row.desired is TaskState.READY or (row.is_canary and row.desired <= TaskState.COMPLETE)
@@ -128,8 +129,7 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             by_state = () if row.state is OutcomeState.CONVERGED else (f"outcome:{row.state}",)
             return by_state if row.rollback is None else (*by_state, "outcome:rolled-back")
         case Node():
-            entry = ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
-            return (*entry, "drained") if row.availability is Availability.DRAIN else entry
+            return ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
         case NodeStatus():
             return (f"node-state:{row.state}",)
         case Network():
@@ -389,8 +389,8 @@ class View:
         """Return the outcomes of the services whose last change was rolled back."""
         return self._rows(ServiceOutcome, "outcome:rolled-back")
 
-    def drained_nodes(self) -> list[Node]:
-        return self._rows(Node, "drained")
+    def tasks_held_for_migrations(self) -> list[Task]:
+        return self._rows(Task, "held-evictions")
 
     def ingress_nodes(self) -> list[Node]:
         """Return the nodes that have the `stackd.entry` label, which enables the HTTP ingress proxy. Nodes on which its value

@@ -8,7 +8,7 @@ from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotatio
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.engine.admit.commands.ca import nodes_with_old_root
-from stackd.engine.orchestrate.stop_order import attempts_holding_drain
+from stackd.engine.orchestrate.stop_order import attempts_holding_eviction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
 from stackd.engine.state.routes import dashboard_origins
@@ -71,7 +71,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
 
 def _awaited_migrations(view: View, node: Node) -> tuple[str, ...]:
     tasks = ((view.services.get(task.service_id), task) for task in view.tasks_of_node(node.id) if is_live(task))
-    jobs = {one.service_id for service, task in tasks if service for one in attempts_holding_drain(view, service, task)}
+    jobs = {one.service_id for service, task in tasks if service for one in attempts_holding_eviction(view, service, task)}
     return tuple(sorted(job.name for job in map(view.services.get, jobs) if job is not None))
 
 

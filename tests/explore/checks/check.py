@@ -5,6 +5,9 @@ from itertools import pairwise
 STOPPED, KILLED = 143, 137
 """The exit codes of a process that stackd has stopped, and of one that was killed or lost with its node."""
 
+PLANNED_WORK = ("drain", "drain-each", "relabel")
+"""The operations that take tasks off a node that still works."""
+
 
 class Check:
     """Observes one `Run` for violations of the guarantee with the number `guarantee`."""

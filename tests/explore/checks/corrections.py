@@ -1,6 +1,6 @@
 """Guarantee 3: a corrected file takes effect on every replica that has a node, whatever state the service is in."""
 
-from tests.explore.checks.check import KILLED, Check
+from tests.explore.checks.check import KILLED, PLANNED_WORK, Check
 from tests.explore.shapes import STACK
 
 ROLLBACKS = ("rollback", "stack-rollback", "service-rollback", "undo", "undo-failing-over")
@@ -22,7 +22,7 @@ class Corrections(Check):
 
     def node_left(self, node):
         has_migration = any(one.node == node for one in self.run.running("migrate"))
-        if self.exempt(has_migration and node not in self.run.drained, "its migration loses its node"):
+        if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "its migration loses its node"):
             self._due = None
 
     def exited(self, process):

@@ -1,6 +1,6 @@
 """Guarantee 5: nothing interrupts a running migration, and no task starts on a build whose migration hasn't completed."""
 
-from tests.explore.checks.check import STOPPED, Check
+from tests.explore.checks.check import PLANNED_WORK, STOPPED, Check
 from tests.explore.shapes import STACK, STAGING
 
 REPLACE_DATA = ("undo", "undo-failing-over", "rebuild", "rebuild-on-disks")
@@ -37,7 +37,7 @@ class Migrations(Check):
             )
 
     def node_left(self, node):
-        if self.exempt(node not in self.run.drained, "A migration stops if its node is lost"):
+        if self.exempt(not self.run.is_doing(*PLANNED_WORK), "A migration stops if its node is lost"):
             self._evicted += [one for one in self.world.processes() if one.node == node and one.exit_code is None]
 
     def exited(self, process):

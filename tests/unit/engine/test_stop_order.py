@@ -10,7 +10,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views import node_view
 from stackd.spec.canary import CanarySettings
-from stackd.spec.stack import Dependency, UpdateConfig
+from stackd.spec.stack import Dependency, ServiceMode, UpdateConfig
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
@@ -54,6 +54,25 @@ def test_drain_waits_for_one_attempt_of_a_migration(node, name, end):
     force_drain(cluster, node) if end == "force" else end_migration(cluster, end)
     cluster.rounds(2)
     assert not cluster.running(name)
+
+
+@pytest.mark.parametrize("end", [TaskState.COMPLETE, TaskState.FAILED])
+@pytest.mark.parametrize("is_global", [False, True])
+def test_label_change_waits_for_one_attempt_of_a_migration(end, is_global):
+    cluster, here = ToyCluster(), on("node.labels.retired!=true")
+    job = replace(JOB, mode=ServiceMode.GLOBAL_JOB if is_global else JOB.mode, depends_on=(Dependency(service="db"),))
+    cluster.deploy(
+        ("db", a_spec(placement=here), settings(mode=ServiceMode.GLOBAL if is_global else ServiceMode.REPLICATED)),
+        ("migrate", replace(a_job_spec("1", "slow"), placement=here), job),
+        ("web", a_spec(), after("migrate", COMPLETED)),
+    )
+    cluster.until(lambda: cluster.running("shop_migrate"))
+    cluster.submit(UpdateNode(id="node1", labels=(("retired", "true"),), principal=TEST_USER))
+    cluster.rounds(5)
+    assert [len(cluster.running(f"shop_{name}")) for name in ("db", "migrate", "web")] == [1, 1, 0]
+    end_migration(cluster, end)
+    cluster.rounds(2)
+    assert not cluster.running("shop_db")
 
 
 def test_force_lasts_for_one_drain():
