@@ -62,7 +62,8 @@ from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.canary import check_canary, fill_canary
 from stackd.engine.update.early_checks import grant_early_checks
-from stackd.engine.update.rollout import count_failures, watch_first_tasks
+from stackd.engine.update.first_start import watch_first_tasks
+from stackd.engine.update.rollout import count_failures
 from stackd.engine.update.rollout_messages import update_rollout_message
 from stackd.engine.update.updater import follow_placements, suspend_update, update
 from stackd.spec.stack import ServiceMode
@@ -220,7 +221,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         had_tasks = has_started(draft, present)
         _orchestrate(slots)
         _update_in_turn(slots, dirty)
-        if not had_tasks:
+        if not had_tasks or present.data_at_stop:
             watch_first_tasks(slots)
 
 
@@ -259,6 +260,8 @@ def _may_have_tasks(slots: SlotSet, dirty: Dirty, service: Service) -> bool:
             dirty.waiting.add(service.id)
             return False
         slots.widen()  # the service gets its first tasks, so all slots are needed
+    elif service.data_at_stop:
+        slots.widen()  # some replicas may still wait for their first task
     return True
 
 

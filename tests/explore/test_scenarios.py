@@ -45,6 +45,9 @@ SCENARIOS = {
     "web long-history rollback": "many bad releases don't erase the one that worked",
     "web crash stack-rollback": "the rollback of a stack doesn't count as the success of its commit",
     "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
+    "pipeline good +relabel": "a label change waits for the running migration",
+    "web.volume stop crash start": "a start lets an untried release open one volume",
+    "web.volume sick stop start": "a stop and a start don't spread a paused release",
 }
 
 

@@ -51,6 +51,8 @@ class SlotSet:
         self._others: dict[SlotKey, Slot] = {}
         self.fallback: SlotSet | None = None
         """The version for new replicas of a paused update, once `containment` has looked it up."""
+        self.awaits_proof = False
+        """True once `first_start` has kept a replica empty."""
 
     @cached_property
     def wanted(self) -> DesiredSpec:

@@ -41,7 +41,7 @@ from stackd.engine.state.status import (
     Volume,
     VolumeBackup,
 )
-from stackd.engine.state.stops import Stop
+from stackd.engine.state.stops import DataAtStop, Stop
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.time_jumps import TimeJump
@@ -279,6 +279,7 @@ class Service(Record, tag="service"):
     """False until its first deployment at feature level 7. Before, `x-stackd.drain: stop-first` was stored like an unset key.
     """
     stop: Annotated[Stop | None, since(7)] = None
+    data_at_stop: Annotated[DataAtStop | None, since(8)] = None
 
     @property
     def key(self) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from stackd.base.ids import NodeId, SpecDigest
 from stackd.base.records import Record
 from stackd.base.time import Instant
 
@@ -16,3 +17,14 @@ class Stop(Record):
     by: str
     at: Instant
     paused_rollout: int = 0
+
+
+class DataAtStop(Record):
+    """What the tasks of a service with volumes showed before a stop deleted them. `spec` is the last version that had worked,
+    and `opened` has the slots on whose data another version may have run since.
+    """
+
+    needs_level: ClassVar[int] = 8
+
+    spec: SpecDigest
+    opened: tuple[tuple[int, NodeId], ...] = ()

@@ -5,6 +5,7 @@ Restarts, drains and scaling create tasks outside the updater's limits. These fu
 
 from __future__ import annotations
 
+from stackd.engine.slots.data_at_stop import data_before_release
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
@@ -92,13 +93,15 @@ def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSe
     if previous is None or previous.is_unproven or previous.spec == service.spec or has_worked(view, service):
         return slots
     peer = next((task for task in view.tasks_of_service(service.id) if task.spec == previous.spec and is_live(task)), None)
-    if peer is None and persistent_volumes(slots.wanted.spec):
+    if peer is None and persistent_volumes(slots.wanted.spec) and not data_before_release(service):
         return slots  # nothing shows that the old version can still read the data
     return slots.at_version(previous, (peer or service).revision)
 
 
 def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
+    if (data := data_before_release(slots.service)) and slot.key in data.opened:
+        return True
     statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
     has_started = any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
     return has_started and bool(persistent_volumes(slots.wanted.spec))

@@ -12,7 +12,7 @@ import msgspec
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.failed_preparation import has_failed_before_start
 from stackd.engine.slots.health import explain_task
-from stackd.engine.slots.readiness import has_converged, has_failed, is_ready
+from stackd.engine.slots.readiness import has_failed, is_ready
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
@@ -91,18 +91,6 @@ def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Roll
         message = "superseded by a change that replaces no tasks"
         put_rollout(draft, rollout, state=RolloutState.COMPLETED, completed_at=draft.now, message=message)
     return None
-
-
-def watch_first_tasks(slots: SlotSet) -> None:
-    """Start a rollout for a release that had no task to replace, as after a stop, so that its failure action applies."""
-    draft, service, previous = slots.draft, slots.service, slots.service.previous
-    rollout, total = draft.rollouts.get(service.id), sum(bool(slot.live) for slot in slots)
-    is_release = previous is not None and not previous.is_unproven and previous.spec != service.spec and not service.iteration
-    is_tried = service.has_worked or has_converged(draft, service) or (rollout and rollout.spec_version == service.spec_version)
-    if total and is_release and not is_tried:
-        start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
-    elif (resumed := active_rollout(draft, service)) is not None:
-        put_rollout(draft, resumed, total=resumed.total or total)
 
 
 def count_failures(slots: SlotSet) -> None:

@@ -16,8 +16,6 @@ class Availability(Check):
         self._taken = 0
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
-        self._is_unprotected = False
-        """True after a start, which lets the newest release open the volumes of all replicas."""
 
     def committed(self, release):
         self._replicas = min(self._replicas, release.replicas)
@@ -58,16 +56,9 @@ class Availability(Check):
         for process, port in self.world.backends().values():
             self.require(port == process.build.port, "requests go to the wrong port", process, port)
 
-    def step_began(self, step):
-        if self.exempt(step.name == "start" and self.shape.has_data, "After `stackd start`, that can be all of them"):
-            self._is_unprotected = True
-
     async def settled(self):
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return
-        if self.exempt(self._is_unprotected and self._has_failed(), "After `stackd start`, that can be all of them"):
-            return
-        self._is_unprotected = False
         serving, placeable = self._serving(), self.exempt(self.run.placeable(self._replicas), "If a replica has no node")
         self._taken = min(self._taken, self._replicas - placeable)
         is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "A pause or a rollback stops it")
