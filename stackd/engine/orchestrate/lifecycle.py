@@ -7,6 +7,7 @@ rules run in order, and each sees the results of the earlier ones:
   - When the new task of a move has stayed up or times out, the old task is stopped.
   - A replacement that a silent daemon would cut off is removed.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
+  - A replica that is down returns to its old version if the new image cannot be pulled.
   - A task that has ended is replaced if its restart policy allows.
   - A task whose node keeps failing to pull its image is scheduled again.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.
@@ -21,7 +22,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.time import Instant, after
-from stackd.engine.orchestrate.failed_pulls import pull_given_up_at
+from stackd.engine.orchestrate.failed_pulls import pull_given_up_at, restart_old_version
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
@@ -65,6 +66,7 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
         _finish_moves(slots, slot)
     _withdraw_cut_off(slots, slot)
     _evict(slots, slot)
+    restart_old_version(slots, slot)
     _restart_ended(slots, slot)
     _leave_failed_pulls(slots, slot)
     if slots.service.settings.mode is ServiceMode.REPLICATED and len(slot.live) == 1:

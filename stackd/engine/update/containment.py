@@ -102,6 +102,9 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
     if (data := data_before_release(slots.service)) and slot.key in data.opened:
         return True
+    return has_started_newest(slots, slot) and bool(persistent_volumes(slots.wanted.spec))
+
+
+def has_started_newest(slots: SlotSet, slot: Slot) -> bool:
     statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
-    has_started = any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
-    return has_started and bool(persistent_volumes(slots.wanted.spec))
+    return any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)

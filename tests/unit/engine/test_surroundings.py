@@ -130,3 +130,24 @@ def test_crashed_replica_restarts_with_its_old_version_while_the_new_image_canno
         fail_pulls(cluster, 13)
         assert cluster.view.rollouts.get(cluster.service().id).state is RolloutState.PAUSED
     assert cluster.images() == ["v2" if recovers else "v1"] * replicas
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize("crashes_first", [False, True])
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_replica_that_crashed_before_the_pull_failed_returns_to_its_old_version(order, crashes_first, is_rejected):
+    wanted = settings(update=UpdateConfig(order=order))
+    cluster = running(a_spec(restart=RestartPolicy()), wanted)
+    if not crashes_first:
+        cluster.run(a_spec("v2"), wanted)
+    cluster.report(cluster.running()[0], TaskState.FAILED)
+    cluster.run(a_spec("v2"), wanted)
+    if is_rejected:
+        cluster.broken.add("v2")
+        cluster.rounds(15, SECOND)
+    else:
+        fail_pulls(cluster, 8)
+    assert cluster.images() == ["v1"]
+    cluster.run(a_spec("v3" if is_rejected else "v2"), wanted)
+    cluster.settle()
+    assert cluster.health().converged
