@@ -49,6 +49,7 @@ from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.readiness import schedule_stability_check
 from stackd.engine.slots.restart_order import is_restart_due, restarting_dependencies
+from stackd.engine.slots.silent_peers import review_release_waits
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
@@ -124,6 +125,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("assign", partial(assign, draft, dirty, guard))
     run_stage("placements", partial(follow_placements, draft))
     run_stage("stranded", partial(review_stranded, draft, dirty))
+    run_stage("silent peers", partial(review_release_waits, draft))
     run_stage("early checks", partial(grant_early_checks, draft))
     run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:

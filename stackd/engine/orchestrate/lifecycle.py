@@ -93,8 +93,8 @@ def _withdraw_cut_off(slots: SlotSet, slot: Slot) -> None:
     """Remove the replacements that got a node before a daemon which they need fell silent. The next ones wait for it."""
     draft = slots.draft
     for task in slot.live:
-        is_early = task.replaces and TaskState.ASSIGNED <= draft.status_of(task.id).state < TaskState.RUNNING
-        if is_early and replaces_working_task(draft, task) and (reason := release_wait(draft, slots.service, task)):
+        is_placed = task.replaces and TaskState.ASSIGNED <= draft.status_of(task.id).state <= TaskState.RUNNING
+        if is_placed and replaces_working_task(draft, task) and (reason := release_wait(draft, slots.service, task)):
             slots.remove(task, reason)
 
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 from stackd.base.ids import TaskId
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.silent_peers import failover_wait, release_wait
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_waits import DAEMON_SILENT
-from stackd.engine.state.view import View
 
 
-def blocked_by_silent_hosts(view: View, service: Service, tasks: list[Task]) -> dict[TaskId, PlacementFailure]:
+def blocked_by_silent_hosts(draft: Draft, service: Service, tasks: list[Task]) -> dict[TaskId, PlacementFailure]:
     """Return those of a service's pending tasks that must wait for a daemon, each with the reason."""
-    stranded = {task.slot: task for task in view.stranded_tasks(service.id) if task.slot}
+    stranded = {task.slot: task for task in draft.stranded_tasks(service.id) if task.slot}
     blocked = {}
     for task in tasks:
         old = stranded.get(task.slot)
-        if why := (failover_wait(view, old) if old is not None else "") or release_wait(view, service, task):
+        if why := (failover_wait(draft, old) if old is not None else "") or release_wait(draft, service, task):
             blocked[task.id] = PlacementFailure(DAEMON_SILENT, why, lacks_room=False)
     return blocked

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, new_id
+from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, TaskId, new_id
 from stackd.base.levels import FEATURE_LEVEL, downgrade
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -83,6 +83,7 @@ class Draft(Tables):
     - `more`, `unfilled`: services whose changes did not fit into the log entry. The former must be reconciled again; the
       latter only lack tasks, addresses or another attempt at scheduling.
     - `opened`: the replica slots that got their first task.
+    - `tied_tasks`: a cache of the tasks with data on each silent node (`slots.silent_peers`).
     - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.
     - `rewind`: the correction of the cluster time that follows these writes.
@@ -99,6 +100,7 @@ class Draft(Tables):
         self.more: dict[ServiceId, None] = {}
         self.unfilled: dict[ServiceId, None] = {}
         self.opened: set[tuple[ServiceId, int, NodeId]] = set()
+        self.tied_tasks: dict[NodeId, list[TaskId]] = {}
         self.actor = SYSTEM
         self.rewind: Rewind | None = None
         self._audit_expired = False
