@@ -11,8 +11,9 @@ import os
 import shlex
 import shutil
 import signal
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from itertools import count
 from pathlib import Path
@@ -21,10 +22,11 @@ from typing import Any
 
 import msgspec
 
+from stackd.backup.activity import Activity
 from stackd.backup.repository import PASSWORD, Repository, parse_sftp_location
 from stackd.backup.restic_errors import EXIT_UNREADABLE_FILES, convert_error, failure, is_access_denied, retry_reason
 from stackd.backup.snapshots import Snapshot, short_id
-from stackd.base.errors import StackdError
+from stackd.base.errors import Retry, StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
 from stackd.util.syscalls import memfd_create
@@ -64,6 +66,9 @@ STALLED_SECONDS = 1800.0
 """Time without progress after which a backup is aborted. restic gives up on an unreachable server sooner, but would wait
 forever for a server that accepts requests and never responds.
 """
+
+HELD_STALLED_SECONDS = 5.0
+"""The same limit while a volume's tasks are paused or stopped for the backup. It also limits the wait for a lock."""
 
 LOCK_TIMEOUT_SECONDS = 120.0
 LOCK_RETRY_SECONDS = 1.0
@@ -109,6 +114,7 @@ class Restic:
         self._files = ExitStack()
         self._options: tuple[str, ...] = ()
         self._is_reachable = repository.is_directory
+        self._is_urgent = False
 
     def __enter__(self) -> Restic:
         repository = self._repository
@@ -135,6 +141,15 @@ class Restic:
         os.fchmod(descriptor, 0o600)  # ssh rejects a key file that others can read
         os.write(descriptor, text.encode())
         return f"/proc/{os.getpid()}/fd/{descriptor}"
+
+    @contextmanager
+    def urgently(self) -> Iterator[None]:
+        """Give up on the commands inside the block after `HELD_STALLED_SECONDS` without progress, because tasks wait."""
+        self._is_urgent = True
+        try:
+            yield
+        finally:
+            self._is_urgent = False
 
     async def open(self) -> None:
         """Open the restic repository, and initialize it if it doesn't exist."""
@@ -229,6 +244,11 @@ class Restic:
                 f"backup to {self._repository.location} made no progress for {STALLED_SECONDS / 60:.0f} minutes"
             ) from None
 
+    async def add_pointer(self, label: str, tags: Sequence[str]) -> None:
+        """Store a snapshot that has only a label and tags."""
+        with tempfile.TemporaryDirectory(prefix="stackd-pointer-") as folder:
+            await self.back_up(Path(folder), label, tags)
+
     async def snapshots(self, label: str) -> tuple[Snapshot, ...]:
         """Return the restic snapshots of the volume that `label` identifies, or all snapshots if it is empty."""
         messages = await self._run("snapshots", "--no-lock", *(("--host", label) if label else ()))
@@ -258,6 +278,12 @@ class Restic:
     async def forget(self, *snapshots: str) -> None:
         """Remove the given restic snapshots. Fails without waiting if the repository is locked."""
         await self._run("forget", *snapshots)
+
+    async def expire(self, label: str, snapshots: Sequence[str]) -> None:
+        """Remove snapshots of `label`, and check that they are gone: some versions of restic exit with 0 after a refusal."""
+        await self.forget(*snapshots)
+        if left := {one.id for one in await self.snapshots(label)}.intersection(snapshots):
+            raise failure(f"{self._repository.location} refused to delete snapshot {min(left)}")
 
     async def prune(self) -> None:
         """Run `restic prune` to delete backup data that no snapshot references. This is slow and locks the repository
@@ -292,7 +318,8 @@ class Restic:
         Stale locks from crashed hosts are removed first. `restic unlock` keeps the locks of running processes.
         """
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + (0 if words[0] in _NO_LOCK_WAIT_COMMANDS else LOCK_TIMEOUT_SECONDS)
+        patience = HELD_STALLED_SECONDS if self._is_urgent else LOCK_TIMEOUT_SECONDS
+        deadline = loop.time() + (0 if words[0] in _NO_LOCK_WAIT_COMMANDS else patience)
         for attempt in count():
             try:
                 return await self._run_once(
@@ -328,24 +355,34 @@ class Restic:
             start_new_session=True,
             limit=_LINE_BYTES,
         )
-        assert process.stdout is not None
-        assert process.stderr is not None
-        errors = asyncio.create_task(_read_tail(process.stderr, on_stderr), name="restic's errors")
-        messages: list[dict[str, Any]] = []
+        activity = Activity(process.pid)
+        output = asyncio.create_task(_read_output(process, activity, on_progress, on_stderr), name="restic's output")
         try:
-            async for line in process.stdout:
-                for one in _parse_json_line(line):
-                    if one.get("message_type") == "status":
-                        on_progress(one.get("percent_done", 0.0))
-                    else:
-                        messages.append(one)
-            code, text = await process.wait(), await errors
+            if self._is_urgent:
+                await self._raise_if_stalled(output, activity)
+            messages, code, text = await output
         finally:
-            errors.cancel()
-            await _stop_process(process)
+            output.cancel()
+            if not self._is_urgent:
+                await _stop_process(process)
+            elif process.returncode is None:  # releasing its lock would wait for the repository too
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
         if code and not (low_priority and code == EXIT_UNREADABLE_FILES):
             raise convert_error(code, text)
         return messages
+
+    async def _raise_if_stalled(self, output: asyncio.Task[Any], activity: Activity) -> None:
+        stall = asyncio.create_task(activity.wait_stalled(HELD_STALLED_SECONDS), name="restic's activity")
+        try:
+            await asyncio.wait((output, stall), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            stall.cancel()
+        if not output.done():
+            message = f"the backup to {self._repository.location} made no progress for {HELD_STALLED_SECONDS:.0f} s"
+            cause = f" ({activity.retry_reason})" if activity.retry_reason else ""
+            hint = "check the target, or back up a dump with `before`, which holds no task"
+            raise StackdError("backup.held_too_long", f"{message}{cause}, so the tasks continue", hint=hint, retry=Retry.LATER)
 
     def _environment(self, *, low_priority: bool) -> dict[str, str]:
         repository = self._repository
@@ -358,6 +395,35 @@ class Restic:
             **({"RESTIC_CACHE_DIR": str(self._cache)} if self._cache else {}),
             "RESTIC_PROGRESS_FPS": "1",
         }
+
+
+async def _read_output(
+    process: asyncio.subprocess.Process,
+    activity: Activity,
+    on_progress: Callable[[float], None],
+    on_stderr: Callable[[str], None],
+) -> tuple[list[dict[str, Any]], int, str]:
+    """Wait for restic to exit, and return its JSON messages other than progress, its exit code and the end of its stderr."""
+
+    def note_errors(text: str) -> None:
+        activity.retry_reason = retry_reason(text)
+        on_stderr(text)
+
+    assert process.stdout is not None
+    assert process.stderr is not None
+    errors = asyncio.create_task(_read_tail(process.stderr, note_errors), name="restic's errors")
+    messages: list[dict[str, Any]] = []
+    try:
+        async for line in process.stdout:
+            for one in _parse_json_line(line):
+                if one.get("message_type") == "status":
+                    activity.share = one.get("percent_done", 0.0)
+                    on_progress(activity.share)
+                else:
+                    messages.append(one)
+        return messages, await process.wait(), await errors
+    finally:
+        errors.cancel()
 
 
 async def _read_tail(stream: asyncio.StreamReader, on_text: Callable[[str], None]) -> str:

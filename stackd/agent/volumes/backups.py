@@ -100,7 +100,8 @@ class VolumeBackupRunner:
             async with self._quiesced(order, report):
                 try:
                     async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
-                        second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
+                        with restic.urgently():
+                            second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
                     reason = (
                         f"copying the volume's last changes took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
@@ -129,7 +130,8 @@ class VolumeBackupRunner:
             async with self._tasks.lock_for_move(order.volume):
                 report("waiting for the volume's tasks to stop", stops=True)
                 await self._tasks.wait_unused(order.volume)
-                second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
+                with restic.urgently():
+                    second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     async def _folder(self, volume: str) -> Path:

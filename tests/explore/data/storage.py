@@ -32,6 +32,7 @@ class MemoryTarget:
 
     def __init__(self):
         self.stored, self.forgotten = {}, []
+        self.pointers = []
         self.era = 0
         self.is_reachable = True
         self._clock = VirtualClock()
@@ -63,7 +64,19 @@ class MemoryTarget:
 
     async def snapshots(self, label):
         await self.open()
-        return tuple(one.snapshot for one in self.stored.values() if label in ("", one.snapshot.label))
+        return tuple(
+            one for one in (*(one.snapshot for one in self.stored.values()), *self.pointers) if label in ("", one.label)
+        )
+
+    def urgently(self):
+        return nullcontext()
+
+    async def add_pointer(self, label, tags):
+        await self.open()
+        self.pointers.append(Snapshot(id=f"p{len(self.pointers)}", at=self._clock.now(), tags=tags, label=label))
+
+    async def expire(self, _label, names):
+        await self.forget(*names)
 
     async def forget(self, *names):
         newest = next(reversed(self.stored.values()))

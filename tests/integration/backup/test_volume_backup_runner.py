@@ -248,3 +248,22 @@ def test_volume_restore_cleans_up_a_partial_restore_and_keeps_old_data_if_interr
         assert ((folder / "table").read_text(), (tmp_path / "volumes/before/_data/table").read_text()) == ("one", "two")
 
     run_scenario(tmp_path, scenario)
+
+
+def test_tasks_continue_when_the_target_hangs_during_their_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        async def pause_and_hang() -> None:
+            node.is_paused = True
+            key.rename(tmp_path / "key")
+            os.mkfifo(key)  # opening it blocks
+
+        await restic.open()
+        (key,) = (tmp_path / "repository/keys").iterdir()
+        monkeypatch.setattr(node, "pause", pause_and_hang)
+        with pytest.raises(StackdError, match="made no progress for 5 s"):
+            await node.keeper.back_up(restic, DATA, ignore_progress)
+        assert not node.is_paused
+        (tmp_path / "key").rename(key)
+        assert not restorable_snapshots(await restic.snapshots("data"))
+
+    run_scenario(tmp_path, scenario)
