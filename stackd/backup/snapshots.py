@@ -27,6 +27,15 @@ MANUAL_TAG = "manual"
 BEFORE_UPDATE_TAG = "before-update"
 """restic tag of a snapshot that an update has waited for. Its tasks were held, and no dump was made for it."""
 
+MOVE_TAG = "move"
+"""restic tag of a snapshot that carried a volume to another node."""
+
+TRIAL_TAG = "trial"
+"""restic tag of a snapshot by a cluster that runs on another's data, and whose backups nobody has resumed yet."""
+
+OWNER_TAG_PREFIX = "owner:"
+"""Prefix of the restic tag with the digests, separated by dots, by which a rebuild recognizes its cluster's snapshots."""
+
 CLUSTER_TAG_PREFIX = "cluster:"
 """Prefix of the restic tag that records which cluster took a snapshot."""
 
@@ -73,19 +82,30 @@ class Snapshot(Record):
         return self.tag(SOURCE_TAG_PREFIX)
 
     @property
+    def owners(self) -> frozenset[str] | None:
+        """Return the digests in the owner tag, or None for a snapshot of stackd 1.1 or earlier."""
+        text = self.tag(OWNER_TAG_PREFIX)
+        return None if text is None else frozenset(filter(None, text.split(".")))
+
+    @property
+    def is_scheduled(self) -> bool:
+        return {MANUAL_TAG, BEFORE_UPDATE_TAG, MOVE_TAG}.isdisjoint(self.tags)
+
+    @property
     def lineage(self) -> str:
         return self.tag(LINEAGE_TAG_PREFIX) or ""
 
     @property
     def generation(self) -> int:
-        return self._number(GENERATION_TAG_PREFIX)
+        return self.number(GENERATION_TAG_PREFIX)
 
     @property
     def position(self) -> tuple[int, int]:
         """Return the generation and the backup's number in it. One history reaches each position once."""
-        return self.generation, self._number(NUMBER_TAG_PREFIX)
+        return self.generation, self.number(NUMBER_TAG_PREFIX)
 
-    def _number(self, prefix: str) -> int:
+    def number(self, prefix: str) -> int:
+        """Return the number in the tag that starts with `prefix`, or 0."""
         text = self.tag(prefix) or ""
         return int(text) if text.isdecimal() and len(text) < 10 else 0
 
@@ -135,19 +155,20 @@ def select_expired_snapshots(
     `keep` (last, daily, weekly, monthly) no longer covers. Days begin at midnight in the time zone `zone`.
 
     Manual snapshots and the IDs in `exempt` are always kept, and don't count toward the policy's limits. The same holds for
-    those outside `only`, if it is given: they belong to other histories.
+    those outside `only`, if it is given: they belong to other histories. Those of updates and moves don't count either. One of
+    them is kept if it is the newest, or stands in for a recent period that has no scheduled snapshot.
     """
     listed = list(snapshots)
     own = {one.id for one in listed} if only is None else set(only)
     found = [one for one in listed if one.id in own]
     restorable = [one for one in restorable_snapshots(listed) if one.id in own]
     kept = {one.id for one in restorable if keep == Keep() or MANUAL_TAG in one.tags or one.id in exempt}
-    scheduled = [snapshot for snapshot in restorable if snapshot.id not in kept]
+    expiring = [one for one in restorable if one.id not in kept]
+    kept.update(one.id for one in restorable[:1])
     for number, period in _periods(keep, zone):
-        latest: dict[object, str] = {}
-        for snapshot in scheduled:
-            latest.setdefault(period(snapshot), snapshot.id)
-        kept.update(list(latest.values())[:number])
+        scheduled = _latest_of_each(period, (one for one in expiring if one.is_scheduled))
+        kept.update(list(scheduled.values())[:number])
+        kept.update(list((_latest_of_each(period, expiring) | scheduled).values())[:number])
     needed = {one.tree for one in listed if one.id in kept or (one.id not in own and CONSISTENT_TAG not in one.tags)}
     for tree in needed:  # a live snapshot is valid only with its consistent twin
         same = [snapshot for snapshot in restorable if snapshot.tree == tree and CONSISTENT_TAG in snapshot.tags]
@@ -159,6 +180,13 @@ def select_expired_snapshots(
         for snapshot in found
         if snapshot.id not in kept and (snapshot.id in restorable_ids or snapshot.at < now - IN_PROGRESS_GRACE_NS)
     ]
+
+
+def _latest_of_each(period: Callable[[Snapshot], object], newest_first: Iterable[Snapshot]) -> dict[object, str]:
+    latest: dict[object, str] = {}
+    for snapshot in newest_first:
+        latest.setdefault(period(snapshot), snapshot.id)
+    return latest
 
 
 def _periods(keep: Keep, zone: tzinfo) -> tuple[tuple[int, Callable[[Snapshot], object]], ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.backup.histories import History, UntaggedSpan
-from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_snapshots
+from stackd.backup.snapshots import BEFORE_UPDATE_TAG, CONSISTENT_TAG, MOVE_TAG, Snapshot, select_expired_snapshots
 from stackd.base.time import DAY, HOUR, Instant
 from stackd.spec.stack import Keep
 
@@ -61,3 +61,15 @@ def test_retention_adopts_untagged_snapshots_only_from_the_node_and_lifetime_of_
     found.append(a_snapshot(0, "", CONSISTENT_TAG, *ours.tags))
     assert expired(ours, *found) == ["3"]
     assert expired(ours, *found, a_snapshot(1, "", CONSISTENT_TAG, "node:a")) == [], "another cluster has a node a"
+
+
+def test_snapshots_of_updates_and_moves_displace_no_scheduled_one() -> None:
+    nightly = [a_snapshot(day + 0.9) for day in range(4)]
+    releases = [a_snapshot(day + 0.5, "", CONSISTENT_TAG, BEFORE_UPDATE_TAG) for day in range(4)]
+    found = *nightly, *releases, a_snapshot(1.2, "", CONSISTENT_TAG, MOVE_TAG)
+    assert kept(Keep(last=2), *found) == kept(Keep(daily=2), *found) == ["0.9", "1.9", "0.5"]
+
+
+def test_a_snapshot_before_an_update_stands_in_for_a_day_without_a_scheduled_one() -> None:
+    releases = [a_snapshot(day + 0.5, "", CONSISTENT_TAG, BEFORE_UPDATE_TAG) for day in range(4)]
+    assert kept(Keep(daily=3), a_snapshot(0.1), *releases) == ["0.1", "1.5", "2.5"]
