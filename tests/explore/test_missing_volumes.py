@@ -45,7 +45,12 @@ def test_a_task_waits_for_an_unreachable_target_even_after_its_deployment_has_fa
 def test_a_doubtful_snapshot_waits_for_a_person_who_may_choose_an_empty_start(declared, tag, why):
     run, advance = declared
     last = next(reversed(run.world.target.stored.values()))
-    newer = replace(last.snapshot, id="newer", at=last.snapshot.at + 1, tags=(tag, *last.snapshot.tags))
+    newer = replace(
+        last.snapshot,
+        id="newer",
+        at=max(last.snapshot.at, run.world.target.pointers[-1].at) + 1,
+        tags=(tag, *last.snapshot.tags),
+    )
     run.world.target.stored["newer"] = last._replace(snapshot=newer)
     assert why in advance(rebuild_and_wait(run))
     assert not run.running("web")

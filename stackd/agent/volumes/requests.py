@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.volumes import (
+    AddPointer,
     BackUp,
     BackupResult,
     ExpireSnapshots,
@@ -25,6 +26,7 @@ from stackd.api.agent.volumes import (
     VolumeRequest,
 )
 from stackd.api.rpc.stream import Stream
+from stackd.backup.pointers import volume_of
 from stackd.backup.restic import Restic
 from stackd.backup.snapshots import Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
@@ -109,21 +111,22 @@ class VolumeRequestHandler:
                     return VolumeReport(number=number, is_over=True, snapshots=await _list_snapshots(restic, work))
                 case ExpireSnapshots():
                     await _apply_retention(restic, work)
-                    return VolumeReport(number=number, is_over=True)
+                case AddPointer():
+                    await restic.add_pointer(work.label, work.tags)
                 case OpenRepository():
                     await restic.open()
-                    return VolumeReport(number=number, is_over=True)
                 case None:
                     raise AssertionError
                 case unknown:
                     assert_never(unknown)
+        return VolumeReport(number=number, is_over=True)
 
 
 async def _list_snapshots(restic: Restic, work: ListSnapshots) -> tuple[Snapshot, ...]:
     if not work.widely:
         return await restic.snapshots(work.label)
     volume = work.label.partition("@")[0]
-    return tuple(one for one in await restic.snapshots("") if one.volume and volume in ("", one.volume))
+    return tuple(one for one in await restic.snapshots("") if volume_of(one) and volume in ("", volume_of(one)))
 
 
 async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
@@ -134,6 +137,6 @@ async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
     found = await restic.snapshots(work.label)
     ids = select_expired_snapshots(found, work.keep, Instant(time.time_ns()), zone, work.exempt, work.only)
     if ids:
-        await restic.forget(*ids)
+        await restic.expire(work.label, ids)
     if work.prune:
         await restic.prune()

@@ -22,7 +22,8 @@ class OpenRepository(Record, tag="open-repository"):
 class ListSnapshots(Record, tag="list-snapshots"):
     """Request to list the volume snapshots that have this label in a backup repository.
 
-    With `widely`, list those of all copies of the volume, or of all volumes if the label is "". Older agents ignore that.
+    With `widely`, list those of all copies of the volume, or of all volumes if the label is "", and their pointers. Older
+    agents ignore that.
     """
 
     label: str
@@ -61,6 +62,13 @@ class Restore(Record, tag="restore"):
     token: str = ""
 
 
+class AddPointer(Record, tag="add-pointer"):
+    """Request to record which snapshot is current (`stackd.backup.pointers`). It needs an agent of feature level 8."""
+
+    label: str
+    tags: tuple[str, ...]
+
+
 class ExpireSnapshots(Record, tag="tidy"):
     """Request to delete the backup snapshots with this label that the retention policy `keep` no longer covers, counting days
     in `time_zone`. `prune` also frees their disk space, which takes longer. The IDs in `exempt` are kept. If `only` is set, the
@@ -89,7 +97,7 @@ class VolumeRequest(Record, tag="volume-request"):
 
     number: int = 0
     repository: Repository | None = None
-    work: OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | None = None
+    work: OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | AddPointer | None = None
 
 
 class VolumeReport(Record, tag="volume-report"):

@@ -83,6 +83,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportMissingVolume,
     ReportSurvey,
+    ReportUpkeep,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.default_executor import with_default_executors
@@ -253,7 +254,13 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case ReportVolumes():
             return report_volumes(draft, dirty, given)
         case (
-            ReportCopies() | ReportSurvey() | ReportFork() | ReportDuplicates() | ReportClusterRestore() | ReportMissingVolume()
+            ReportCopies()
+            | ReportSurvey()
+            | ReportFork()
+            | ReportUpkeep()
+            | ReportDuplicates()
+            | ReportClusterRestore()
+            | ReportMissingVolume()
         ):
             return admit_data_report(draft, dirty, given)
         case SetBackupTarget():

@@ -5,7 +5,8 @@ from __future__ import annotations
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.data_identity import AgentHost, FoundCopy, TargetSurvey
+from stackd.engine.state.data_identity import AgentHost, FoundCopy, TargetSurvey, UpkeepFailure
+from stackd.engine.state.status import VolumeBackup
 
 
 class ReportCopies(Record):
@@ -49,4 +50,13 @@ class ReportMissingVolume(Record):
     absent_at: Instant = Instant(0)
 
 
-DataReport = ReportMissingVolume | ReportCopies | ReportSurvey | ReportFork | ReportDuplicates | ReportClusterRestore
+class ReportUpkeep(Record):
+    """Report of work on a backup target, which succeeded if `result` has no error. Pointers name the backups `pointed_to`."""
+
+    result: UpkeepFailure
+    pointed_to: tuple[VolumeBackup, ...] = ()
+
+
+DataReport = (
+    ReportUpkeep | ReportMissingVolume | ReportCopies | ReportSurvey | ReportFork | ReportDuplicates | ReportClusterRestore
+)

@@ -21,6 +21,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportMissingVolume,
     ReportSurvey,
+    ReportUpkeep,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
@@ -691,7 +692,7 @@ class RecordRestore(Record):
 
     `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
     `is_move` means that the data is the volume's latest, so the snapshot needs no protection and backups go on.
-    `lineage` and `generation` are those of the snapshot, if it has any.
+    `lineage` and `generation` are those of the snapshot, if it has any. `is_borrowed` means that another cluster made it.
     """
 
     name: str
@@ -704,6 +705,7 @@ class RecordRestore(Record):
     is_move: bool = False
     lineage: str = ""
     generation: int = 0
+    is_borrowed: bool = False
 
 
 class ResumeBackups(Record):
@@ -859,6 +861,7 @@ OBSERVATIONS = (
     ReportCopies,
     ReportSurvey,
     ReportFork,
+    ReportUpkeep,
     ReportDuplicates,
     ReportClusterRestore,
     ReportMissingVolume,

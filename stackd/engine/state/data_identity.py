@@ -6,9 +6,10 @@ Managers and nodes both use `find_mismatch`: a manager on the node's last report
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import NodeId
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 
@@ -156,6 +157,28 @@ class AwaitedRestore(Record):
     absent_at: Instant = Instant(0)
 
 
+class Upkeep(enum.StrEnum):
+    """The work that a backup target needs besides backups."""
+
+    EXPIRE = "expire"
+    PRUNE = "prune"
+    POINT = "point"
+
+
+class UpkeepFailure(Record):
+    """The last `error` of work on a target that has failed each time `since` then. `volume` is "" for the cluster state's
+    snapshots, and for the whole target. `is_transient` means that the target was only busy.
+    """
+
+    target: str
+    work: Upkeep
+    volume: str = ""
+    error: str = ""
+    is_transient: bool = False
+    since: Instant = Instant(0)
+    attempts: int = 1
+
+
 class DataHistory(Record):
     """The cluster's knowledge about its own and other clusters' data.
 
@@ -164,6 +187,9 @@ class DataHistory(Record):
     - `restored_at`, `awaited`: the time of the last restore, and the nodes that haven't reported since.
     - `decided`: the volume names about whose data a user has decided, so that other clusters' backups no longer matter.
     - `state_lineage`: the lineage of the backups of the cluster state, once a clone has made one necessary.
+    - `borrowed`: the volumes that got another cluster's data, and whose backups haven't been resumed since.
+    - `is_trial`: the cluster borrowed data before it made any backup, and no backups have been resumed since.
+    - `unpublished`: the volumes whose targets have yet to get a pointer to their current snapshots.
     """
 
     tagged_since: Instant = Instant(0)
@@ -174,6 +200,10 @@ class DataHistory(Record):
     surveys: tuple[TargetSurvey, ...] = ()
     state_lineage: str = ""
     awaited_restores: tuple[AwaitedRestore, ...] = ()
+    borrowed: Annotated[tuple[str, ...], since(8)] = ()
+    is_trial: Annotated[bool, since(8)] = False
+    unpublished: Annotated[tuple[str, ...], since(8)] = ()
+    upkeep_failures: Annotated[tuple[UpkeepFailure, ...], since(8)] = ()
 
 
 class AgentHost(Record):

@@ -200,7 +200,8 @@ class VolumeBackup(Record):
     """The last successful backup of a volume: the ID of its `snapshot` and the backup destination (`target`). `at` is 0 if
     there is none.
 
-    `held_ns` is how long writes were blocked. If a later backup failed, `error` gives the reason.
+    `held_ns` is how long writes were blocked. If a later backup failed, `error` gives the reason. If the snapshot was
+    restored, `restored_as` is the generation of the data that began with it.
     """
 
     needs_level: ClassVar[int] = BACKUPS_LEVEL
@@ -213,6 +214,7 @@ class VolumeBackup(Record):
     held_ns: Duration = Duration(0)
     failed_at: Instant = Instant(0)
     error: str = ""
+    restored_as: Annotated[int, since(8)] = 0
 
 
 class Volume(Record, tag="volume"):

@@ -19,12 +19,13 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
 )
 from stackd.engine.admit.inputs import ReportBackup
+from stackd.engine.state.data_identity import Upkeep
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.volumes.backup_policy import next_due
+from stackd.manager.volumes.backup_policy import is_prune_due, next_due, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.histories import state_history
 from stackd.spec.stack import BackupSettings, Keep
@@ -69,7 +70,8 @@ class ClusterBackupScheduler:
             await self._record_result(cluster.backup, None, text)
 
     async def _back_up(self, settings: BackupSettings) -> SnapshotResult:
-        repository = self._targets.unseal(self._targets.target(settings.to))
+        target = self._targets.target(settings.to)
+        repository = self._targets.unseal(target)
         with tempfile.TemporaryDirectory(prefix="stackd-backup-") as directory, Restic(repository, None) as restic:
             folder = Path(directory) / FOLDER
             folder.mkdir()
@@ -79,13 +81,21 @@ class ClusterBackupScheduler:
             await self._leave_forked_history(await restic.snapshots(LABEL))
             history = state_history(self._writer.view)
             result = await restic.back_up(folder, LABEL, (CONSISTENT_TAG, *history.tags))
-            own = history.select(await restic.snapshots(LABEL))
-            if ids := select_expired_snapshots(own, settings.keep, self._clock.now()):
-                try:
-                    await restic.forget(*ids)
-                except StackdError as error:  # retried after the next backup
-                    log.info("failed to remove old cluster backups: error=%s", error.message)
+            async with self._targets.upkeep(target.name, Upkeep.EXPIRE):
+                own = history.select(await restic.snapshots(LABEL))
+                if ids := select_expired_snapshots(own, settings.keep, self._clock.now()):
+                    await restic.expire(LABEL, ids)
+            if self._must_prune(target.name):
+                async with self._targets.upkeep(target.name, Upkeep.PRUNE):
+                    await restic.prune()
             return result
+
+    def _must_prune(self, target: str) -> bool:
+        """Return True if a target is due for pruning, and no backup of a volume will do that."""
+        view = self._writer.view
+        last = view.cluster.last_backup if view.cluster is not None else None
+        has_volumes = any(one.copy.backup and one.copy.backup.target == target for one in scheduled_backups(view))
+        return last is not None and not has_volumes and is_prune_due(view, target, last.at, self._clock.now())
 
     async def _leave_forked_history(self, snapshots: tuple[Snapshot, ...]) -> None:
         """Begin a new history if the present one has a later backup than the recorded one: a clone may have made it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable
 
 from stackd.api.agent.volumes import (
+    AddPointer,
     BackUp,
     ExpireSnapshots,
     ListSnapshots,
@@ -17,7 +18,7 @@ from stackd.backup.repository import Repository
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import RequestTable
 
-VolumeOperation = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots
+VolumeOperation = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | AddPointer
 
 
 class VolumeOperations(RequestTable[VolumeReport]):

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
+from stackd.engine.state.data_history import data_history
+from stackd.engine.state.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupPause, PauseReason
@@ -15,6 +17,9 @@ from stackd.manager.volumes.views import backup_view
 
 OVERDUE_NS = HOUR
 """Time after its scheduled start by which a backup must have finished."""
+
+BUSY_ATTEMPTS = 3
+"""Number of times in a row that a target may be too busy for its upkeep before that is a problem."""
 
 _PAUSE_REASONS = {
     PauseReason.RESTORING: "a restore of the volume is in progress or was interrupted",
@@ -48,6 +53,7 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
         retry = "the backup will be retried; run `stackd cluster backup FILE` to write one to a file now"
         yield from _problem("cluster", "the cluster state", last, due, now, retry)
     yield from (_pause_problem(pause, service) for pause, service in paused_schedules(view).values())
+    yield from _upkeep_problems(view)
     schedules = {one.copy.key: one for one in scheduled_backups(view) if pause_of(view, one) is None}
     for copy in view.volumes.values():
         if copy.holders:
@@ -55,6 +61,50 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
             service = view.service_named(copy.holders[0].service)
             name, retry = f"the volume {copy.name} on {copy.hostname}", f"run `stackd volume backup {copy.name}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
+
+
+def _upkeep_problems(view: View) -> Iterator[ProblemView]:
+    """Yield one problem for each target that keeps old snapshots, and for each volume whose target lacks its pointer."""
+    failures = [one for one in data_history(view).upkeep_failures if not one.is_transient or one.attempts >= BUSY_ATTEMPTS]
+    if not failures or (cluster := view.cluster) is None:
+        return
+    targets = {one.name for one in cluster.backup_targets}
+    in_use = {(one.copy.backup.target, one.copy.name) for one in scheduled_backups(view) if one.copy.backup}
+    in_use |= {(name, "") for name in targets if cluster.backup is not None and cluster.backup.to in ("", name)}
+    growing: dict[str, UpkeepFailure] = {}
+    for one in sorted((one for one in failures if one.target in targets), key=lambda one: one.since):
+        if one.work is Upkeep.POINT:
+            if one.volume in data_history(view).unpublished and any(copy.holders for copy in view.copies_of(one.volume)):
+                yield _pointer_problem(one)
+        elif any(target == one.target and (one.work is Upkeep.PRUNE or name == one.volume) for target, name in in_use):
+            growing.setdefault(one.target, one)
+    yield from map(_retention_problem, growing.values())
+
+
+def _retention_problem(failure: UpkeepFailure) -> ProblemView:
+    return ProblemView(
+        level="know",
+        kind="backup-retention",
+        subject=failure.target,
+        since=rfc3339(failure.since),
+        what=f"old snapshots can't be deleted from the backup target {failure.target}",
+        why=failure.error,
+        effect="backups still work, but the target grows",
+        next="let the target's account delete files; stackd tries again after the next scheduled backup",
+    )
+
+
+def _pointer_problem(failure: UpkeepFailure) -> ProblemView:
+    return ProblemView(
+        level="know",
+        kind="backup-pointer",
+        subject=failure.volume,
+        since=rfc3339(failure.since),
+        what=f"{failure.target} has not recorded which snapshot of {failure.volume} is current",
+        why=failure.error,
+        effect="a rebuild could restore another one",
+        next="make the target writable from the volume's node; stackd keeps trying",
+    )
 
 
 def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
-from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Instant, after
@@ -28,7 +27,7 @@ from stackd.engine.state.volume_copies import (
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
-from stackd.manager.volumes.histories import latest_snapshot, own_snapshots, recorded_snapshot
+from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.moves import volume_group
 from stackd.spec.stack import WhenLost
 
@@ -91,14 +90,6 @@ def _is_restorable(view: View, copy: Volume) -> bool:
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
-def _last_backup(view: View, copy: Volume, snapshots: list[Snapshot]) -> Snapshot | None:
-    """Return the latest snapshot of a copy's own data. If that is in doubt, no user can be asked, so take the recorded one."""
-    try:
-        return latest_snapshot(view, copy.name, copy, snapshots) if own_snapshots(view, copy, snapshots) else None
-    except Refused:
-        return recorded_snapshot(copy, snapshots)
-
-
 def choose_restore_node(view: View, services: list[Service], only: NodeId | None = None) -> NodeId | None:
     """Return the node with the fewest tasks that can run all the services and restore backups, or None. `only` rules out all
     other nodes.
@@ -158,7 +149,7 @@ class AutoRestorer:
         for copy in one.copies:
             target = self._backups.target("", copy.backup)
             found = await self._backups.snapshots(target, snapshot_label(view, copy), node_id)
-            latest = _last_backup(view, copy, found)
+            latest = choose_snapshot(view, Need(copy.name, copy, is_unattended=True), found)
             if latest is None:
                 raise NotFound("backup.snapshot.unknown", f"{copy.name} has no snapshot in {target.name}")
             async for _ in self._backups.restore(copy.name, latest, target, node_id, SYSTEM):

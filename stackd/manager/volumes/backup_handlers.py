@@ -17,8 +17,9 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.rpc.scope import Targets
 from stackd.api.views import rfc3339
+from stackd.backup.pointers import is_pointer, trial_snapshots
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot, short_id
+from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.commands.volumes import task_using
@@ -28,6 +29,7 @@ from stackd.engine.state.data_history import (
     undecided_volumes,
 )
 from stackd.engine.state.limited_access import LimitedAccess
+from stackd.engine.state.missing_volumes import restoring_service
 from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
@@ -38,8 +40,9 @@ from stackd.manager.core.lookup import find_node, node_name
 from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, target_warnings
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.checkpoints import checkpoint_snapshots
+from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.dumps import dump_of
-from stackd.manager.volumes.histories import latest_snapshot, own_snapshots
+from stackd.manager.volumes.histories import own_snapshots
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.manager.volumes.targets import seal_target
@@ -157,6 +160,7 @@ class BackupHandlers:
     @handles(backups.RESUME_BACKUPS)
     async def resume(self, request: backups.ResumeBackupsRequest, caller: Caller) -> Empty:
         await self._command(ResumeBackups(name=request.volume, principal=caller.principal))
+        await self._backups.publish_now(request.volume)
         return Empty()
 
     @handles(backups.SNAPSHOTS)
@@ -169,7 +173,8 @@ class BackupHandlers:
         here = next((copy.node_id for copy in copies if copy.node_id in capable), capable[0])
         target = self._source(request.source, request.volume, copies)
         label = snapshot_label(self._view, copies[0]) if copies else request.volume
-        found = await self._backups.snapshots(target, label, here)
+        listing = await self._backups.snapshots(target, label, here)
+        found, trials = [one for one in listing if not is_pointer(one)], trial_snapshots(listing)
         own = {one.id for copy in copies for one in own_snapshots(self._view, copy, found)}
         if request.node and copies:
             found = [one for one in found if one.id in own or one.label == label]
@@ -184,7 +189,7 @@ class BackupHandlers:
                     at=rfc3339(one.at),
                     node=one.node,
                     exempt=exempt.get(one.id, "manual" if MANUAL_TAG in one.tags else ""),
-                    history="own" if one.id in own else f"{one.cluster[:6]}-{one.lineage[:6]}" if one.cluster else "unknown",
+                    history="own" if one.id in own else "trial" if one in trials else _history_name(one),
                 )
                 for one in found
             )
@@ -202,17 +207,16 @@ class BackupHandlers:
         own = min(copies, key=lambda copy: (copy.node_id != node_id, task_using(self._view, copy) is not None), default=None)
         label = snapshot_label(self._view, own) if own is not None else request.volume
         found = await self._backups.snapshots(target, label, node_id)
-        if request.snapshot:
-            snapshot = next((one for one in found if one.id.startswith(short_id(request.snapshot))), None)
-        else:
-            snapshot = latest_snapshot(self._view, request.volume, own if own and own.holders else None, found)
-        if snapshot is None:
+        held, service = own if own and own.holders else None, restoring_service(self._view, request.volume)
+        need = Need(request.volume, held, service, request.snapshot, is_limited=caller.limit is not None)
+        if (choice := choose_snapshot(self._view, need, found)) is None:
             what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
             raise NotFound(
                 "backup.snapshot.unknown", f"{what} in {target.name}", hint="run `stackd volume snapshots` to list snapshots"
             )
+        snapshot = choice.snapshot
         dump, last = self._dump_in(snapshot, own), ""
-        steps = self._backups.restore(request.volume, snapshot, target, node_id, caller.principal, request.name)
+        steps = self._backups.restore(request.volume, choice, target, node_id, caller.principal, request.name)
         async with aclosing(steps):
             async for step in steps:
                 if last:
@@ -308,6 +312,10 @@ class BackupHandlers:
         found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
         found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
         return [copy for copy in found if copy.holders] or found
+
+
+def _history_name(snapshot: Snapshot) -> str:
+    return f"{snapshot.cluster[:6]}-{snapshot.lineage[:6]}" if snapshot.cluster else "unknown"
 
 
 def _target_view(target: BackupTarget) -> backups.BackupTargetView:

@@ -7,11 +7,12 @@ instead of every missed one.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.api.views import WarningView, rfc3339
-from stackd.base.time import HOUR, MINUTE, Instant, after
+from stackd.base.time import HOUR, MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.data_gate import (
     choices_for_new_volume,
 )
@@ -28,6 +29,7 @@ from stackd.engine.state.data_history import (
 )
 from stackd.engine.state.data_identity import (
     ForeignBackup,
+    Upkeep,
 )
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
@@ -110,6 +112,13 @@ def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | No
     pause = min(max(backup.failed_at - due, shortest), longest)
     retry = after(backup.failed_at, pause)
     return max(due, min(retry, next_after(schedule, zone, backup.failed_at) or retry))
+
+
+def is_prune_due(view: View, target: str, last: Instant, now: Instant) -> bool:
+    """Return True if a new week has begun since the time `last`, or a new day if the target's last prune has failed."""
+    has_failed = any((one.target, one.work) == (target, Upkeep.PRUNE) for one in data_history(view).upkeep_failures)
+    then, today = (datetime.fromtimestamp(at / SECOND, UTC).isocalendar() for at in (last, now))
+    return last > 0 and (then != today if has_failed else (then.year, then.week) != (today.year, today.week))
 
 
 def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:

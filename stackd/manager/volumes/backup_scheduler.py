@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter, defaultdict
-from datetime import UTC, datetime
 from functools import partial
 
 import msgspec
@@ -12,10 +12,12 @@ import msgspec
 from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots, ListSnapshots
 from stackd.backup.histories import is_forked
 from stackd.base.errors import StackdError
-from stackd.base.time import SECOND, Clock, Instant
+from stackd.base.time import Clock, Instant
 from stackd.engine.admit.data_inputs import (
     ReportFork,
 )
+from stackd.engine.state.data_history import data_history
+from stackd.engine.state.data_identity import Upkeep
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget, NodeState
@@ -24,11 +26,12 @@ from stackd.engine.state.volume_copies import (
 )
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, pause_of, scheduled_backups
+from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, is_prune_due, pause_of, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.checkpoints import needed_snapshots
 from stackd.manager.volumes.histories import history_of
 from stackd.manager.volumes.surveys import TargetSurveyor
+from stackd.spec.stack import Keep
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +40,9 @@ POLL_INTERVAL_SECONDS = 20.0
 
 MAX_CONCURRENT_BACKUPS = 4
 """Maximum number of concurrent backups in the cluster."""
+
+POINTER_RETRY_SECONDS = 120.0
+_POINTERS = "pointers"
 
 
 class VolumeBackupScheduler:
@@ -57,10 +63,19 @@ class VolumeBackupScheduler:
         """Names of the backup destinations from which old snapshots are currently being removed. No backup to them starts
         meanwhile.
         """
+        self._pruned_at: dict[str, Instant] = {}
 
     async def _reconcile(self) -> None:
         for backup in self._due():
             self.controller.start_job(backup.copy.key, partial(self._run_backup, backup))
+        if data_history(self._writer.view).unpublished:
+            self.controller.start_job(_POINTERS, self._publish)
+
+    async def _publish(self) -> None:
+        for volume in data_history(self._writer.view).unpublished:
+            await self._backups.publish(volume)
+        if any(one.work is Upkeep.POINT for one in data_history(self._writer.view).upkeep_failures):
+            await asyncio.sleep(POINTER_RETRY_SECONDS)
 
     def _due(self) -> list[ScheduledBackup]:
         """Return the scheduled volume backups to start now: those that are due and not paused, whose node is ready and whose
@@ -78,7 +93,7 @@ class VolumeBackupScheduler:
                     due = self._due_at(backup)
                     if due is not None and due <= now and pause_of(view, backup) is None:
                         found.append(backup)
-        running = len(self.controller.jobs) - len(self._pruning)  # a job that only removes old snapshots doesn't count
+        running = len(self.controller.jobs.keys() - {_POINTERS}) - len(self._pruning)  # only backups count
         return found[: max(0, MAX_CONCURRENT_BACKUPS - running)]
 
     def _target_name(self, backup: ScheduledBackup) -> str:
@@ -130,24 +145,33 @@ class VolumeBackupScheduler:
         return target
 
     def _retention_request(self, backup: ScheduledBackup) -> ExpireSnapshots:
-        """Return the request that makes a node delete a volume's expired backup snapshots. Their disk space is reclaimed
-        (restic prune) once a week.
-        """
-        settings, known = backup.settings, backup.copy.backup
-        is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
         label = snapshot_label(self._writer.view, backup.copy)
-        return ExpireSnapshots(label=label, keep=settings.keep, time_zone=settings.time_zone, prune=is_new_week)
+        return ExpireSnapshots(label=label, keep=backup.settings.keep, time_zone=backup.settings.time_zone)
 
     async def _apply_retention(self, target_name: str) -> None:
+        """Expire the snapshots of the volumes that were just backed up, and free the target's space once a week."""
         requests = self._pending_retention.pop(target_name, {})
         self._pruning.add(target_name)
         try:
             for copy, work in requests.values():
-                await self._expire(copy, self._backups.target(target_name, copy.backup), work)
-        except StackdError as error:  # retried after the next backup
-            log.info("failed to remove old snapshots: target=%s error=%s", target_name, error.message)
+                async with self._backups.upkeep(target_name, Upkeep.EXPIRE, copy.name):
+                    await self._expire(copy, self._backups.target(target_name), work)
+            for copy, _ in requests.values():
+                await self._prune_if_due(copy, target_name)
         finally:
             self._pruning.discard(target_name)
+
+    async def _prune_if_due(self, copy: Volume, target_name: str) -> None:
+        """Prune a target through a copy's node. `copy` still has the time of the backup before this one."""
+        target, now = self._backups.target(target_name), self._clock.now()
+        repository = self._backups.unseal(target)
+        place = f"{target_name}@{copy.node_id}" if repository.is_directory else target_name  # nodes may not share a directory
+        last = self._pruned_at.get(place, copy.backup.at if copy.backup is not None else Instant(0))
+        if is_prune_due(self._writer.view, target_name, last, now):
+            self._pruned_at[place] = now
+            async with self._backups.upkeep(target_name, Upkeep.PRUNE):
+                work = ExpireSnapshots(label=copy.name, keep=Keep(), prune=True, only=())
+                await self._backups.operations(copy.node_id).result(repository, work)
 
     async def _expire(self, copy: Volume, target: BackupTarget, work: ExpireSnapshots) -> None:
         """Have a volume's node apply the retention policy to the snapshots of the volume's own history."""
@@ -165,8 +189,3 @@ class VolumeBackupScheduler:
             return
         only = tuple(one.id for one in own)
         await operations.result(repository, msgspec.structs.replace(work, exempt=exempt, only=only))
-
-
-def _week(at: Instant) -> tuple[int, int]:
-    year, week, _ = datetime.fromtimestamp(at / SECOND, UTC).isocalendar()
-    return year, week

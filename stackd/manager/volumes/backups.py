@@ -5,19 +5,22 @@ The credentials of a backup target (a restic repository) are decrypted here and 
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import aclosing
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import chain, count
 from typing import Protocol
 
 import msgspec
 
-from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
+from stackd.api.agent.volumes import BACKUP_FEATURE, AddPointer, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
+from stackd.backup.pointers import is_pointer
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.volumes import task_using
+from stackd.engine.admit.data_inputs import ReportUpkeep
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
 from stackd.engine.state.data_history import (
     data_history,
@@ -25,8 +28,11 @@ from stackd.engine.state.data_history import (
 )
 from stackd.engine.state.data_identity import (
     Candidacy,
+    Upkeep,
+    UpkeepFailure,
 )
 from stackd.engine.state.data_operations import ReturningVolume
+from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupTarget, Principal
 from stackd.engine.state.view import View
@@ -41,9 +47,14 @@ from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.volumes.choice import Choice
 from stackd.manager.volumes.dumps import dump_of
-from stackd.manager.volumes.histories import own_snapshots, snapshot_tags
+from stackd.manager.volumes.histories import own_snapshots, pointer_of, snapshot_tags
+from stackd.manager.volumes.owners import is_trial
 from stackd.manager.volumes.targets import unseal_target
+
+POINTER_WAIT_SECONDS = 20.0
+"""Time for which a command waits for its pointers. After it, the backup scheduler writes them."""
 
 _NAME_TAKEN = "backup.volume.exists"
 
@@ -176,25 +187,60 @@ class VolumeBackups:
             held_ns=made.held_ns,
         )
         await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=backup, principal=principal))
+        await self.publish_now(copy.name)
         kept = self._view.volumes.get(copy.key)
         yield kept.backup if kept is not None and kept.backup is not None else backup
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
         """Return the restorable snapshots of the volume `label` and its other copies, or of all volumes for "", newest first.
-        restic runs on the node `node_id`.
+        Their pointers follow. restic runs on the node `node_id`.
         """
         report = await self.operations(node_id).result(self.unseal(target), ListSnapshots(label=label, widely=True))
-        return restorable_snapshots(msgspec.structs.replace(one, label=one.label or label) for one in report.snapshots)
+        found = [msgspec.structs.replace(one, label=one.label or label) for one in report.snapshots]
+        return [*restorable_snapshots(one for one in found if not is_pointer(one)), *filter(is_pointer, found)]
+
+    @asynccontextmanager
+    async def upkeep(
+        self, target: str, work: Upkeep, volume: str = "", pointed_to: tuple[VolumeBackup, ...] = ()
+    ) -> AsyncIterator[None]:
+        """Store whether the work on a target inside the block fails, in place of raising its StackdError."""
+        result = UpkeepFailure(target=target, work=work, volume=volume)
+        try:
+            yield
+        except StackdError as error:
+            result = msgspec.structs.replace(result, error=error.message, is_transient=is_transient(error))
+        await self._command(ReportUpkeep(result=result, pointed_to=pointed_to))
+
+    async def publish(self, volume: str) -> None:
+        """Write the pointers to a volume's current snapshots, if its target lacks them."""
+        if not (copies := _unpublished_copies(self._view, volume)):
+            return
+        backups = tuple(copies.values())
+        async with self.upkeep(backups[0].target, Upkeep.POINT, volume, backups):
+            for copy, backup in copies.items():
+                operations, status = self.operations(copy.node_id), self._view.node_statuses.get(copy.node_id)
+                if status is None or LEVEL_8_SPECS not in status.description.features:
+                    raise Refused("backup.failed", f"{copy.hostname} runs an older stackd")
+                pointer = pointer_of(self._view, copy, snapshot_label(self._view, copy))
+                repository = self.unseal(self.target(backup.target))
+                await operations.result(repository, AddPointer(label=pointer.label, tags=pointer.tags))
+
+    async def publish_now(self, *volumes: str) -> None:
+        """Publish `volumes` before a command returns, unless their target is too slow."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(POINTER_WAIT_SECONDS):
+                for volume in volumes:
+                    await self.publish(volume)
 
     async def restore(
-        self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
+        self, name: str, choice: Choice, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
     ) -> AsyncGenerator[str]:
         """Restore a backup snapshot over the volume `name` on a node, and move the tasks that use the volume there. If `beside`
         is given, restore into a new volume of that name instead.
 
         Yields progress messages, and finally the name of the volume that keeps the previous data, or "" if there was none.
         """
-        view = self._view
+        view, snapshot = self._view, choice.snapshot
         adopters = (identity_of(copy).lineage for copy in view.copies_of(name) if own_snapshots(view, copy, [snapshot]))
         lineage = snapshot.lineage or next(adopters, "")
         is_in_place = bool(beside or copy_on(view, name, node_id).holders)
@@ -209,7 +255,8 @@ class VolumeBackups:
             backup=backup,
             principal=principal,
             lineage=lineage,
-            generation=snapshot.generation,
+            generation=choice.generation,
+            is_borrowed=choice.is_borrowed and not beside,
         )
         kept = ""
         reports = self.run_restore(record, target, replaces=not beside)
@@ -221,6 +268,7 @@ class VolumeBackups:
                 kept = into if report.kept else ""
         if not beside:
             await self._move_affinity(name, node_id, principal)
+            await self.publish_now(name)
         yield kept
 
     async def download(self, volume: ReturningVolume, token: str) -> str:
@@ -251,6 +299,7 @@ class VolumeBackups:
             async for report, name in reports:
                 await self._stop_users(report, saved.name, volume.node_id, "its volume is being restored", principal)
                 into = name
+        await self.publish_now(saved.name)
         return into
 
     async def run_restore(
@@ -325,6 +374,14 @@ class VolumeBackups:
     async def _stop_users(self, report: VolumeReport, name: str, node_id: NodeId, why: str, principal: Principal) -> None:
         if report.stops:
             await self._command(RestartVolumeUsers(name=name, node=node_id, reason=why, principal=principal))
+
+
+def _unpublished_copies(view: View, volume: str) -> dict[Volume, VolumeBackup]:
+    """Return the copies that need a pointer now. The record of a restored cluster may be older than its target."""
+    history = data_history(view)
+    backups = {one: one.backup for one in view.copies_of(volume) if one.holders and one.backup is not None}
+    ready = {copy: one for copy, one in backups.items() if one.restored_as or one.at > history.restored_at}
+    return ready if ready and volume in history.unpublished and not is_trial(view, volume) else {}
 
 
 def check_undisputed(view: View, copy: Volume, action: str) -> None:

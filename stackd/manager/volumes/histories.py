@@ -1,14 +1,22 @@
-"""Relates the snapshots in a backup target to this cluster: which are a volume's own, and which is its latest. No I/O."""
+"""Relates the snapshots in a backup target to this cluster: how it tags them, and which are a volume's own. No I/O."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
 
-from stackd.api.views import rfc3339
-from stackd.backup.histories import History, UntaggedSpan, newest_of_each_history
-from stackd.backup.snapshots import GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX, SOURCE_TAG_PREFIX, Snapshot, restorable_snapshots
-from stackd.base.errors import Refused
+from stackd.backup.histories import History, UntaggedSpan
+from stackd.backup.pointers import new_pointer, trial_snapshots
+from stackd.backup.snapshots import (
+    GENERATION_TAG_PREFIX,
+    MOVE_TAG,
+    NUMBER_TAG_PREFIX,
+    OWNER_TAG_PREFIX,
+    SOURCE_TAG_PREFIX,
+    TRIAL_TAG,
+    Snapshot,
+    restorable_snapshots,
+)
 from stackd.engine.state.data_history import (
     data_history,
     undecided_volumes,
@@ -24,6 +32,7 @@ from stackd.engine.state.volume_copies import (
     identity_of,
     new_lineage,
 )
+from stackd.manager.volumes.owners import is_trial, owner_digests
 
 FOREIGN_MAX = 1000
 """Maximum number of other clusters' volumes that are recorded per target. Those that this cluster needs come first."""
@@ -58,11 +67,33 @@ def snapshot_tags(view: View, copy: Volume, *, is_counted: bool = True) -> tuple
     """Return the tags that give a new snapshot the identity of a copy. The snapshot of a move isn't counted as a backup."""
     identity = identity_of(copy)
     number = [f"{NUMBER_TAG_PREFIX}{identity.backups + 1}"] if is_counted and copy.identity is not None else []
+    kinds = [*([TRIAL_TAG] if is_trial(view, copy.name) else ()), *(() if is_counted else [MOVE_TAG])]
+    return (*_identity_tags(view, copy), *number, *kinds)
+
+
+def _identity_tags(view: View, copy: Volume) -> tuple[str, ...]:
     users = sorted(
         filter(None, (view.service_named(one.service) for one in copy.holders)), key=lambda one: not one.settings.backup
     )
-    source = f"{SOURCE_TAG_PREFIX}{source_of(view, users[0].stack) if users else copy.left_by}"
-    return (*history_of(view, copy).tags, f"{GENERATION_TAG_PREFIX}{identity.generation}", *number, source)
+    source = source_of(view, users[0].stack) if users else copy.left_by
+    return (
+        *history_of(view, copy).tags,
+        f"{GENERATION_TAG_PREFIX}{identity_of(copy).generation}",
+        f"{SOURCE_TAG_PREFIX}{source}",
+        f"{OWNER_TAG_PREFIX}{'.'.join(owner_digests(view, source))}",
+    )
+
+
+def pointer_of(view: View, copy: Volume, label: str) -> Snapshot:
+    """Return the pointer to the snapshot that a copy was last backed up as, or restored from."""
+    assert copy.backup is not None
+    return new_pointer(label, copy.backup.snapshot, copy.backup.restored_as, _identity_tags(view, copy), view.now)
+
+
+def later_trials(view: View, listing: Sequence[Snapshot]) -> set[Snapshot]:
+    """Return the snapshots that trials have made in this cluster's time. An earlier trial may have been a real rebuild."""
+    assert view.cluster is not None
+    return {one for one in trial_snapshots(listing) if one.at > view.cluster.created_at}
 
 
 def recorded_snapshot(copy: Volume, snapshots: Sequence[Snapshot]) -> Snapshot | None:
@@ -75,39 +106,11 @@ def own_snapshots(view: View, copy: Volume, snapshots: Sequence[Snapshot]) -> li
     present, *earlier = (history.select(snapshots) for history in _histories(view, copy))
     recorded = list(filter(None, [recorded_snapshot(copy, snapshots)]))
     if recorded and not recorded[0].cluster:  # before the upgrade, a move may have made a later one on another node
-        recorded = [one for one in snapshots if not one.cluster and one.label == copy.name and _is_ours(view, one)] + recorded
+        recorded = [one for one in snapshots if not one.cluster and one.label == copy.name and is_ours(view, one)] + recorded
     return list(dict.fromkeys((*present, *(one for history in earlier for one in history), *recorded)))
 
 
-def latest_snapshot(view: View, name: str, copy: Volume | None, snapshots: Sequence[Snapshot]) -> Snapshot | None:
-    """Return the snapshot that a restore uses by default, or None if there is none. `snapshots` are sorted newest first.
-
-    That is the latest of the copy's own. A volume without any gets this cluster's latest, as after a release, or else that of
-    the only other history. Raises Refused if that would be a guess.
-    """
-    present, *earlier = cluster_ids(view)
-    if copy is not None and (own := own_snapshots(view, copy, snapshots)):
-        latest = own[0]
-        later = [one for one in snapshots if one.at > latest.at and one.label == latest.label and one not in own]
-        # The volume may have been started again after the cluster backup.
-        choices = [latest, *(one for one in later if latest.cluster != present and one.cluster in earlier)][:2]
-        if latest.cluster == present and latest.position[0] == identity_of(copy).generation and latest.position[1]:
-            choices += filter(None, [recorded_snapshot(copy, own[1:])])  # a clone may have made the latest
-    elif ours := [one for one in snapshots if _is_ours(view, one)]:
-        choices = list({one.label: one for one in reversed(ours)}.values())
-    else:
-        choices = newest_of_each_history([one for one in snapshots if one.cluster in earlier] or snapshots)
-    if len(choices) > 1:
-        listed = "; ".join(f"{one.id}, made on {one.node} at {rfc3339(one.at)}" for one in choices)
-        raise Refused(
-            "backup.snapshot.ambiguous",
-            f"the snapshots of {name} belong to several histories, whose latest are {listed}",
-            hint=f"choose one with --snapshot; `stackd volume snapshots {name}` lists all",
-        )
-    return next(iter(choices), None)
-
-
-def _is_ours(view: View, snapshot: Snapshot) -> bool:
+def is_ours(view: View, snapshot: Snapshot) -> bool:
     """Return True if this cluster made a snapshot, and has not been restored since."""
     if snapshot.cluster:
         return snapshot.cluster == cluster_ids(view)[0]
@@ -120,8 +123,9 @@ def _is_ours(view: View, snapshot: Snapshot) -> bool:
 def foreign_backups(view: View, snapshots: Sequence[Snapshot]) -> tuple[ForeignBackup, ...]:
     """Return the volumes of which a target has other clusters' snapshots, except those whose data is in use here."""
     by_volume: defaultdict[str, list[Snapshot]] = defaultdict(list)
+    trials = later_trials(view, snapshots)
     for one in restorable_snapshots(snapshots):
-        if not _is_ours(view, one):
+        if not is_ours(view, one) and one not in trials:
             by_volume[one.volume].append(one)
     in_use = {(copy.name, identity_of(copy).lineage) for copy in view.volumes.values() if copy.holders}
     needed = {one.name for one in undecided_volumes(view)}

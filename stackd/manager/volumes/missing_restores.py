@@ -3,25 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
-from stackd.backup.histories import without_continued_histories
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.engine.admit.data_inputs import ReportMissingVolume
 from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.missing_volumes import open_restores, restoring_service
 from stackd.engine.state.model import Cluster, Service
-from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import Volume
-from stackd.engine.state.values import SYSTEM, BackupTarget, UserRole
+from stackd.engine.state.values import SYSTEM, BackupTarget
 from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.manager.volumes.histories import latest_snapshot
+from stackd.manager.volumes.choice import Choice, Need, choose_snapshot
 from stackd.manager.volumes.surveys import LIST_TIMEOUT_SECONDS
 from stackd.util.retry import Backoff
 
@@ -77,30 +75,22 @@ class MissingVolumeRestorer:
             raise StackdError(
                 "backup.repository.failed", f"{target.name} didn't answer in {LIST_TIMEOUT_SECONDS:.0f} s"
             ) from None
-        if own := found[restore.volume]:
-            snapshot = choose_snapshot(self._writer.view, service, restore.volume, own)
-            async with aclosing(self._backups.restore(restore.volume, snapshot, target, restore.node_id, SYSTEM)) as steps:
-                async for _ in steps:
-                    pass
-        elif others := [name for name, snapshots in found.items() if snapshots]:
-            raise Refused("backup.snapshot.unknown", f"{target.name} has no snapshot of it, but has one of {others[0]}")
-        else:
+        if (choice := choose_for_missing(self._writer.view, service, restore.volume, found)) is None:
             await self._writer.execute(ReportMissingVolume(name=restore.volume, absent_at=service.updated_at))
+            return
+        async with aclosing(self._backups.restore(restore.volume, choice, target, restore.node_id, SYSTEM)) as steps:
+            async for _ in steps:
+                pass
 
 
-def choose_snapshot(view: View, service: Service, volume: str, snapshots: Sequence[Snapshot]) -> Snapshot:
-    """Return the snapshot that a service may start on unattended. Raises Refused if a person has to choose."""
-    snapshot = latest_snapshot(view, volume, None, without_continued_histories(snapshots))
-    assert snapshot is not None
-    source = source_of(view, service.stack)
-    limits = (user.limit for user in view.users.values() if user.limit is not None and user.role is not UserRole.VIEWER)
-    if (not source or service.override) and any(limit.covers(service.stack) for limit in limits):
-        why = "a limited user may have named this volume, so an admin has to restore it"
-    elif snapshot.source != source:
-        owner = {None: "an earlier release", "": "a stack that was deployed by hand"}.get(snapshot.source)
-        why = f"its snapshot {snapshot.id} comes from {owner or f'the source {snapshot.source}'}, so an admin has to restore it"
-    elif snapshot.dump is not None:
-        why = f"its snapshot {snapshot.id} has a dump that must be loaded, and its other files may be inconsistent"
-    else:
-        return snapshot
-    raise Refused("backup.history.foreign", why)
+def choose_for_missing(view: View, service: Service, volume: str, listings: Mapping[str, Sequence[Snapshot]]) -> Choice | None:
+    """Return the snapshot of a missing volume, or None if it starts empty. `listings` are those of all volumes that its task
+    lacks. Raises Refused if a person has to choose.
+    """
+
+    def choose(name: str) -> Choice | None:
+        return choose_snapshot(view, Need(name, service=service, is_unattended=True), listings[name])
+
+    if (choice := choose(volume)) is None and (other := next(filter(choose, listings), "")):
+        raise Refused("backup.snapshot.unknown", f"its target has no snapshot of it, but has one of {other}")
+    return choice

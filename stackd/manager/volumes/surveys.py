@@ -107,18 +107,24 @@ class TargetSurveyor:
         at = max(self._writer.view.now, self._writer.now)
         last = survey_of(self._writer.view, target.name) or TargetSurvey(target=target.name, at=at)
         try:
-            async with asyncio.timeout(LIST_TIMEOUT_SECONDS):
-                snapshots = await self._list(target, volumes)
+            snapshots = await self.list_target(target, volumes)
             survey = replace(last, foreign=foreign_backups(self._writer.view, snapshots), error="")
         except Unavailable:
             raise
         except StackdError as error:
             survey = replace(last, error=error.message)
-        except TimeoutError:
-            survey = replace(last, error=f"listing {target.location} took longer than {LIST_TIMEOUT_SECONDS:.0f} s")
         if survey != last or not only_news:
             await self._writer.execute(ReportSurvey(survey=replace(survey, at=at)))
         return survey
+
+    async def list_target(self, target: BackupTarget, volumes: Collection[str]) -> list[Snapshot]:
+        """Return a target's restorable snapshots and pointers, newest first. Older nodes list only those of `volumes`."""
+        try:
+            async with asyncio.timeout(LIST_TIMEOUT_SECONDS):
+                return await self._list(target, volumes)
+        except TimeoutError:
+            message = f"listing {target.location} took longer than {LIST_TIMEOUT_SECONDS:.0f} s"
+            raise StackdError("backup.repository.failed", message) from None
 
     async def _list(self, target: BackupTarget, volumes: Collection[str]) -> list[Snapshot]:
         """Ask one node for a target's snapshots, or all nodes if it is a directory, which they may not share."""
@@ -131,7 +137,8 @@ class TargetSurveyor:
         results = await asyncio.gather(*(self._list_on(one, target, volumes) for one in asked), return_exceptions=True)
         if isinstance(results[0], BaseException) and not any(isinstance(one, list) for one in results):
             raise results[0]
-        return list(dict.fromkeys(snapshot for one in results if isinstance(one, list) for snapshot in one))
+        found = dict.fromkeys(snapshot for one in results if isinstance(one, list) for snapshot in one)
+        return sorted(found, key=lambda one: one.at, reverse=True)
 
     async def _list_on(self, node: NodeStatus, target: BackupTarget, volumes: Collection[str]) -> list[Snapshot]:
         if LEVEL_7_SPECS in node.description.features:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import (
@@ -86,7 +88,7 @@ def test_restore_records_the_restored_volume_and_the_previous_data() -> None:
     backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
     cluster.submit(RecordRestore(name="data", node="node1", backup=backup, kept="data.before-5f3a", principal=SYSTEM))
     found = {copy.name: copy.backup for copy in cluster.view.volumes.values()}
-    assert found == {"data": backup, "data.before-5f3a": None}
+    assert found == {"data": replace(backup, restored_as=1), "data.before-5f3a": None}
 
 
 def test_restarting_volume_users_is_rejected_during_an_update() -> None:

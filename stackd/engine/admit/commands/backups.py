@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
+from stackd.engine.admit.commands.backup_upkeep import begin_trial, end_trial, request_pointers
 from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import (
     Applied,
@@ -144,11 +145,12 @@ def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
             draft.put(msgspec.structs.replace(other, candidacy=None))
         elif is_related and (other.candidacy is Candidacy.RESTORED or (other.holders and copy.holders)):
             lineage = new_lineage(copy, draft.now)  # two replicas will write to the same data separately
+    restored = as_next_generation(draft, copy, lineage, given.generation)
     draft.put(
         msgspec.structs.replace(
-            as_next_generation(draft, copy, lineage, given.generation),
+            restored,
             since=copy.since or draft.now,
-            backup=given.backup,
+            backup=msgspec.structs.replace(given.backup, restored_as=identity_of(restored).generation),
             removing=False,
             found=None,
             candidacy=None if copy.holders or given.is_move else Candidacy.RESTORED,
@@ -166,6 +168,10 @@ def _protect_restore(draft: Draft, given: RecordRestore) -> None:
             end_pause(draft, given.name)
         return
     pause_backups(draft, given.name, PauseReason.RESTORED if given.stage == "done" else PauseReason.RESTORING)
+    if given.is_borrowed:
+        begin_trial(draft, given.name)
+    if given.stage == "done":
+        request_pointers(draft, [given.name])
     if (cluster := draft.cluster) is not None:
         snapshot = given.backup.snapshot
         targets = tuple(
@@ -178,11 +184,10 @@ def _protect_restore(draft: Draft, given: RecordRestore) -> None:
 
 
 def resume_backups(draft: Draft, given: ResumeBackups) -> Applied:
-    """End the pause of a volume's scheduled backups. Nothing changes if they are not paused."""
-    if backup_pause(draft, given.name) is None:
-        if not draft.copies_of(given.name):
-            raise Refusal("volume.unknown", f'no volume named "{given.name}"', "run `stackd volume ls` to list the volumes")
-        return Applied(changed=False)
+    """End the pause of a volume's scheduled backups, if any, and make its snapshots the ones that a rebuild restores."""
+    if backup_pause(draft, given.name) is None and not draft.copies_of(given.name):
+        raise Refusal("volume.unknown", f'no volume named "{given.name}"', "run `stackd volume ls` to list the volumes")
+    end_trial(draft, given.name)
     if not is_new(draft, given.name):
         record_decision(draft, given.name)
     end_pause(draft, given.name)

@@ -9,6 +9,7 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
+from stackd.engine.admit.commands.backup_upkeep import request_pointers
 from stackd.engine.admit.commands.changes import CHANGES_KEPT
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.membership import admit_node, update_node
@@ -129,6 +130,7 @@ def add_recovery_key(draft: Draft, given: AddRecoveryKey) -> Applied:
     check_key_is_unshared(_cluster(draft), given.key, RECOVERY)
     others = (one for one in declaration(draft).recovery_keys if one.recipient != given.key.recipient)
     _declare(draft, recovery_keys=(*others, given.key)[-RECOVERY_KEYS_KEPT:])
+    request_pointers(draft)  # a rebuild with this key must recognize the snapshots made so far
     draft.event("cluster.file_key", given.key.recipient, "recovery key set", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

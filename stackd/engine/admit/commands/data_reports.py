@@ -6,6 +6,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from stackd.engine.admit.commands.backup_upkeep import record_upkeep
 from stackd.engine.admit.commands.sign_ins import end_sign_ins
 from stackd.engine.admit.data_inputs import (
     DataReport,
@@ -15,6 +16,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportMissingVolume,
     ReportSurvey,
+    ReportUpkeep,
 )
 from stackd.engine.admit.inputs import Applied
 from stackd.engine.state.backup_pauses import pause_backups
@@ -56,6 +58,8 @@ def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
             _record_survey(draft, given.survey)
         case ReportMissingVolume():
             _record_missing_volume(draft, given)
+        case ReportUpkeep():
+            record_upkeep(draft, given)
         case ReportFork():
             _record_fork(draft, given)
         case ReportDuplicates():

@@ -71,8 +71,8 @@ class FlakyBackups:
     async def snapshots(self, _target, _label, _node_id):
         return [Snapshot(id="other", at=2, tags=("cluster:other",)), Snapshot(id="a", at=1)]
 
-    async def restore(self, name, snapshot, _target, node_id, principal):
-        assert snapshot.id == "a"
+    async def restore(self, name, choice, _target, node_id, principal):
+        assert choice.snapshot.id == "a"
         if name in self.errors:
             raise self.errors[name]
         self.cluster.submit(ReleaseVolume(name=name, to=node_id, principal=principal))

@@ -81,7 +81,7 @@ def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backup
         await manager.calls.call(RESUME_BACKUPS, ResumeBackupsRequest(volume="shop_data"), ANN)
         work = await scheduled_work(manager, node)
         assert {one.tags[:1] for one in work if isinstance(one, BackUp)} == {("dump:/data/app.dump",)}
-        assert {one.exempt for one in work if isinstance(one, ExpireSnapshots)} == exempt
+        assert {one.exempt for one in work if isinstance(one, ExpireSnapshots) and not one.prune} == exempt
         assert paused(manager.view) == []
 
     beside(story)

@@ -14,6 +14,7 @@ from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.core.reply import accepted
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.surveys import TargetSurveyor
@@ -41,6 +42,7 @@ class SlowNode:
 
     def __init__(self) -> None:
         self.at_work = 0
+        self.refusal = ""
         self.made: list[tuple[float, str]] = []
         self.tidied: list[tuple[int, ExpireSnapshots]] = []
         self.works = VolumeOperations(self._hear)
@@ -56,6 +58,7 @@ class SlowNode:
             return
         if isinstance(request.work, ExpireSnapshots):
             self.tidied.append((self.at_work, request.work))
+            over = msgspec.structs.replace(over, code="backup.repository.failed", error=self.refusal)
         self.works.on_message(over)
 
     def _finish(self, over: VolumeReport) -> None:
@@ -93,12 +96,17 @@ def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_repo
         await manager.settle()
         scheduler = asyncio.create_task(VolumeBackupScheduler(manager.writer, backups, VirtualClock()).controller.run())
         await asyncio.sleep(6.5 * HOUR / SECOND)
-        scheduler.cancel()
         volumes = [name for _, name in node.made]
         assert (volumes.count("shop_db"), volumes.count("shop_files")) == (6, 4)
         assert "shop_mail" in volumes, "it fails, and so none of its snapshots goes"
         assert {at_work for at_work, _ in node.tidied} == {0}
         assert {work.label for _, work in node.tidied} == {"shop_db", "shop_files"}
         assert all(work.keep == Keep(daily=7) and not work.prune for _, work in node.tidied)
+
+        for node.refusal, warnings in (("Access Denied", [("know", "nas", "Access Denied")]), ("", [])):
+            await asyncio.sleep(3 * HOUR / SECOND)
+            problems = backup_problems(manager.view, manager.view.now)
+            assert [(one.level, one.subject, one.why) for one in problems if one.kind == "backup-retention"] == warnings
+        scheduler.cancel()
 
     play(story)

@@ -25,7 +25,8 @@ from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget
 from stackd.manager.volumes.backup_policy import backup_warnings
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.manager.volumes.histories import foreign_backups, history_of, latest_snapshot, snapshot_tags
+from stackd.manager.volumes.choice import Need, choose_snapshot
+from stackd.manager.volumes.histories import foreign_backups, history_of, snapshot_tags
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.stack import ServiceSettings, ServiceSpec, StackSpec
 from tests.support.builders.engine import ToyCluster, settings
@@ -56,7 +57,7 @@ def back_up(cluster, at):
 
 def latest(cluster, *snapshots):
     copy = next(iter(cluster.view.volumes.values()), None)
-    return latest_snapshot(cluster.view, NAME, copy, sorted(snapshots, key=lambda one: -one.at)).id
+    return choose_snapshot(cluster.view, Need(NAME, copy), sorted(snapshots, key=lambda one: -one.at)).snapshot.id
 
 
 def test_restored_cluster_reads_the_history_of_its_original_but_continues_its_own():
