@@ -98,6 +98,7 @@ class RestoredVolumeView(View, frozen=True, kw_only=True):
     name: str
     target: str
     backed_up_at: str | None
+    snapshot: str = ""
 
 
 class RebuildPlanView(View, frozen=True, kw_only=True):

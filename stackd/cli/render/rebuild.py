@@ -17,7 +17,9 @@ def rebuild_text(plan: RebuildPlanView, now: Instant) -> str:
     for fix, gaps in groupby(plan.gaps, lambda one: one.fix):
         lines += [f"- {'' if one.kind in _SELF_EXPLAINING else f'{one.kind} '}{one.subject}: {one.why}" for one in gaps]
         lines.append(f"    fix: {fix}")
-    lines += [f"volume {one.name}: from its backup in {one.target}, made {ago(one.backed_up_at, now)}" for one in plan.volumes]
+    for volume in plan.volumes:
+        backup = f"its backup {volume.snapshot}".rstrip()
+        lines.append(f"volume {volume.name}: from {backup} in {volume.target}, made {ago(volume.backed_up_at, now)}")
     lines += [f"note: {one}" for one in plan.notes]
     if plan.command:
         key = f", with the private key of {plan.recovery_key}" if plan.recovery_key else ""

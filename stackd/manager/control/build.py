@@ -120,7 +120,7 @@ class Control(DaemonHandlers):
             plans,
             ActionHandlers(writer, plans, planner, sources, revisions),
             DriftHandlers(writer, sealer, planner, off_loop),
-            RebuildHandlers(writer, sealer, planner, off_loop),
+            RebuildHandlers(writer, sealer, planner, off_loop, backups),
             CommitHandlers(writer, planner),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),

@@ -6,17 +6,16 @@ import shlex
 from collections.abc import Iterator
 
 from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
-from stackd.api.views import rfc3339
 from stackd.base.errors import Refused
-from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import declaration, managing_source
-from stackd.engine.state.model import Service, Source
-from stackd.engine.state.status import Volume
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.gitops.cluster_file import own_entry
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import identities
+from stackd.manager.rebuild.data import EXPORT, DataForecast, Listings, is_lasting
 from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
@@ -27,34 +26,29 @@ from stackd.spec.cluster_file.write import HIDDEN, differences
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import MountType
 
-_EXPORT = "run `stackd cluster export DIR --force`, and commit the result"
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/")
 _LOGIN_OPTIONS = {"ssh key": "--ssh-key FILE --known-hosts FILE", "token": "--token-file FILE", "CA certificate": "--ca FILE"}
 
 
-def rebuild_plan(live: View, trial: RebuildTrial, snapshots: Snapshots, sealer: BlobSealer) -> RebuildPlanView:
+def rebuild_plan(
+    live: View, trial: RebuildTrial, snapshots: Snapshots, listings: Listings, sealer: BlobSealer
+) -> RebuildPlanView:
     """Return what the cluster `live` has and its rebuild would lack."""
     source, entries = managing_source(live), exported_entries(live, sealer)
-    copies = sorted((one for one in live.volumes.values() if _has_data(live, one)), key=lambda one: one.key)
-    data = {copy: _data_gap(live, trial, copy) for copy in copies}
+    data = list(DataForecast(live, trial.view, listings).results())
     is_file_refused = source is not None and not declaration(trial.configured).owned
     gaps = (
         *(() if is_file_refused else _file_gaps(live, snapshots, entries, sealer)),
         *(() if is_file_refused else _entry_gaps(entries, exported_entries(trial.configured, sealer))),
         *_source_gaps(live, trial, snapshots),
         *_service_gaps(live, trial),
-        *filter(None, data.values()),
+        *(one for one in data if isinstance(one, GapView)),
     )
-    restored = [
-        RestoredVolumeView(name=copy.name, target=copy.backup.target, backed_up_at=rfc3339(copy.backup.at))
-        for copy, gap in data.items()
-        if gap is None and copy.backup is not None
-    ]
     return RebuildPlanView(
         gaps=tuple(dict.fromkeys(gaps)),
-        volumes=tuple(restored),
+        volumes=tuple(one for one in data if isinstance(one, RestoredVolumeView)),
         notes=tuple(_notes(live)),
-        command=_command(source) if source is not None else "",
+        command=_command(source, trial.configured) if source is not None else "",
         recovery_key="".join(key.recipient for key in declaration(live).recovery_keys[-1:]),
     )
 
@@ -77,22 +71,22 @@ def _file_gaps(live: View, snapshots: Snapshots, entries: Entries, sealer: BlobS
         try:
             name, declared = own_entry(opened, source.location, source.ref, source.path)
         except Refused as error:
-            yield _gap(GapKind.ENTRY, path, error.message, _EXPORT)
+            yield _gap(GapKind.ENTRY, path, error.message, EXPORT)
             return
         if lost := own_differences(declared, entries[path]) + (["name"] if name != source.name else []):
-            yield _gap(GapKind.ENTRY, path, f"the cluster file lacks its {', '.join(lost)}", _EXPORT)
+            yield _gap(GapKind.ENTRY, path, f"the cluster file lacks its {', '.join(lost)}", EXPORT)
 
 
 def _entry_gaps(live: Entries, rebuilt: Entries) -> Iterator[GapView]:
     for path, value in live.items():
         found = list(differences(path, value, rebuilt.get(path)))
         if any(f"{path}.{one.key}".rstrip(".").endswith(".age_keys") for one in found):
-            yield _gap(GapKind.KEY, path, "the cluster file lacks this key for the stacks' encrypted files", _EXPORT)
+            yield _gap(GapKind.KEY, path, "the cluster file lacks this key for the stacks' encrypted files", EXPORT)
         elif path not in rebuilt:
-            yield _gap(GapKind.ENTRY, path, "it is not in the cluster file", _EXPORT)
+            yield _gap(GapKind.ENTRY, path, "it is not in the cluster file", EXPORT)
         elif found:
             why = "; ".join(f"{one.key or 'it'} would be {one.after}, not {one.before}" for one in found)
-            yield _gap(GapKind.ENTRY, path, why.replace(f"be {HIDDEN}, not {HIDDEN}", "have other content"), _EXPORT)
+            yield _gap(GapKind.ENTRY, path, why.replace(f"be {HIDDEN}, not {HIDDEN}", "have other content"), EXPORT)
 
 
 def _source_gaps(live: View, trial: RebuildTrial, snapshots: Snapshots) -> Iterator[GapView]:
@@ -100,7 +94,7 @@ def _source_gaps(live: View, trial: RebuildTrial, snapshots: Snapshots) -> Itera
         stacks = ", ".join(sorted(one.name for one in live.stacks.values() if one.owner.source == name))
         why = f"{stacks or 'it'} would not be deployed: {f'{error.position}: ' if error.position else ''}{error.message}"
         lacks_key = error.code == "secret.file.no_key"
-        yield _gap(GapKind.SOURCE, name, why, _EXPORT if lacks_key else error.hint or "correct it in the repository")
+        yield _gap(GapKind.SOURCE, name, why, EXPORT if lacks_key else error.hint or "correct it in the repository")
     for name, snapshot in snapshots.items():
         if isinstance(snapshot, SourceSnapshot) and (used := sorted(key for key, value in snapshot.variables.items() if value)):
             why = f"it takes {', '.join(used)} from the environment of the leader's daemon"
@@ -121,7 +115,7 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
         why = f"it would run {one.running} of {one.wanted} tasks: {one.reason}"
         yield _gap(GapKind.SERVICE, one.service, why, "add what it waits for to the cluster file")
     pushed = {image.name for image in live.cluster.images} if live.cluster is not None else set()
-    for service in sorted(filter(lambda one: _is_lasting(live, one), live.services.values()), key=lambda one: one.name):
+    for service in sorted(filter(lambda one: is_lasting(live, one), live.services.values()), key=lambda one: one.name):
         is_extra = (not service.stack or service.stack in trial.view.stacks) and not trial.view.service_named(service.name)
         if is_extra or service.override:
             why = "no commit has it" if is_extra else "its changes by hand would be lost"
@@ -135,42 +129,6 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
             if is_written and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
                 why = f"{service.name} can write to this path of its host, which stackd doesn't back up"
                 yield _gap(GapKind.DATA, mount.source, why, "use a volume with `x-stackd.backup`, or mount it read-only")
-
-
-def _is_lasting(view: View, service: Service | None) -> bool:
-    if service is None or service.removing or service.one_off is not None:
-        return False
-    return (stack := view.stacks.get(service.stack)) is None or stack.preview is None
-
-
-def _has_data(view: View, copy: Volume) -> bool:
-    return bool(copy.since) and any(_is_lasting(view, view.service_named(one.service)) for one in copy.holders)
-
-
-def _data_gap(live: View, trial: RebuildTrial, copy: Volume) -> GapView | None:
-    services = (trial.view.service_named(one.service) or live.service_named(one.service) for one in copy.holders)
-    settings = [one.settings for one in services if one is not None]
-    targets = {one.name for one in cluster.backup_targets} if (cluster := trial.view.cluster) is not None else set()
-    if copy.backup is None or not copy.backup.snapshot:
-        is_scheduled = any(one.backup for one in settings)
-        fix = f"run `stackd volume backup {copy.name}`" if is_scheduled else "add `x-stackd.backup` to its service"
-        return _gap(GapKind.DATA, copy.name, "it has no backup, so its data would be lost", fix)
-    if copy.backup.target not in targets:
-        return _gap(GapKind.DATA, copy.name, f"its backup is in {copy.backup.target}, which the cluster file lacks", _EXPORT)
-    restoring = [one.backup for one in settings if one.backup and one.restores_missing]
-    if not restoring:
-        fix = "add `x-stackd: {volumes: {when_missing: restore}}` to its service, beside `backup`"
-        return _gap(GapKind.DATA, copy.name, "its backup would have to be restored by hand", fix)
-    if all(one.to not in ("", copy.backup.target) for one in restoring):
-        why = f"its last backup is in {copy.backup.target}, but it would be restored from {restoring[0].to}"
-        return _gap(GapKind.DATA, copy.name, why, f"run `stackd volume backup {copy.name}`")
-    if copy.backup.at < data_history(live).tagged_since:
-        why = "its last backup is from before the upgrade, and doesn't name its source"
-        return _gap(GapKind.DATA, copy.name, why, f"run `stackd volume backup {copy.name}`")
-    if sum(_has_data(live, one) for one in live.copies_of(copy.name)) > 1:
-        why = "it has different data on several nodes, so a person would have to choose the snapshots"
-        return _gap(GapKind.DATA, copy.name, why, "give each replica a service and a volume of its own")
-    return None
 
 
 def _notes(live: View) -> Iterator[str]:
@@ -195,8 +153,11 @@ def _notes(live: View) -> Iterator[str]:
         yield f"overlay traffic would use the default port, and not {cluster.data_path_port}"
 
 
-def _command(source: Source) -> str:
+def _command(source: Source, rebuilt: View) -> str:
     given = {"--git": source.location, "--ref": source.ref, "--path": source.path}
     options = [f"{name} {shlex.quote(value)}" for name, value in given.items() if value]
     options += filter(None, map(_LOGIN_OPTIONS.get, source.credentials.parts if source.credentials else ()))
-    return f"stackd cluster init {' '.join(options)} --manage-cluster --age-key FILE"
+    options += ["--manage-cluster", *(["--age-key FILE"] if declaration(rebuilt).recovery_keys else ())]
+    if len(nodes := declaration(rebuilt).nodes) > 1:
+        options.append(f"--node {min(nodes, key=lambda one: one.role is not Role.MANAGER).name}")
+    return f"stackd cluster init {' '.join(options)}"

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 
 from stackd.api.control import cluster_file as api
 from stackd.api.control.plans import CommandPlan
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
+from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import StackdError
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode
 from stackd.engine.admit.inputs import RecordAction, UpdateNode
+from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SourceKind
+from stackd.engine.state.values import BackupTarget, SourceKind
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.lookup import find_node
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.sops_keys import seal_key
+from stackd.manager.rebuild.data import restoring_targets
 from stackd.manager.rebuild.export import export_files
 from stackd.manager.rebuild.gaps import rebuild_plan
 from stackd.manager.rebuild.progress import rebuild_progress
@@ -27,12 +31,18 @@ from stackd.manager.sources.cluster_file.losses import label_losses
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.surveys import TargetSurveyor
 
 
 class RebuildHandlers:
     """RPC handlers that prepare, predict and follow a rebuild. All are for admins."""
 
-    def __init__(self, writer: Writer, sealer: BlobSealer, planner: SourcePlanner, off_loop: OffLoop) -> None:
+    def __init__(
+        self, writer: Writer, sealer: BlobSealer, planner: SourcePlanner, off_loop: OffLoop, backups: VolumeBackups
+    ) -> None:
+        self._backups = backups
+        self._surveyor = TargetSurveyor(writer, backups)
         self._writer = writer
         self._sealer = sealer
         self._planner = planner
@@ -42,6 +52,7 @@ class RebuildHandlers:
     async def set_recovery_key(self, request: api.RecoveryKeyRequest, caller: Caller) -> Empty:
         key = seal_key(request.identity, self._sealer, self._writer.view.now)
         await self._writer.execute(AddRecoveryKey(key=key, principal=caller.principal))
+        await self._backups.publish_now(*data_history(self._writer.view).unpublished)
         return Empty()
 
     @handles(api.EXPORT_CLUSTER)
@@ -76,13 +87,21 @@ class RebuildHandlers:
             trial = await self._off_loop(RebuildTrial(live, self._sealer, abandoned.is_set).run, snapshots)
         finally:
             abandoned.set()
-        plan: api.RebuildPlanView = await self._off_loop(rebuild_plan, live, trial, snapshots, self._sealer)
+        targets = restoring_targets(trial.view)
+        listings = dict(zip((one.name for one in targets), await asyncio.gather(*map(self._list, targets)), strict=True))
+        plan: api.RebuildPlanView = await self._off_loop(rebuild_plan, live, trial, snapshots, listings, self._sealer)
         return plan
 
     @handles(api.REBUILD_PROGRESS)
     async def rebuild_progress(self, request: Empty, caller: Caller) -> api.RebuildProgressView:
         show = ContainedViews.of(self._writer)
         return rebuild_progress(show.view, current_problems(show, show.conditions()))
+
+    async def _list(self, target: BackupTarget) -> list[Snapshot] | StackdError:
+        try:
+            return await self._surveyor.list_target(target, {one.name for one in self._writer.view.volumes.values()})
+        except StackdError as error:
+            return error
 
     async def _read(self, source: Source) -> SourceSnapshot | StackdError:
         try:

@@ -15,6 +15,7 @@ from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.sources.drift_handlers import DriftHandlers
 from stackd.manager.views.cluster_file import cluster_file_problems
+from stackd.manager.volumes.backups import VolumeBackups
 from stackd.security import age
 from stackd.security.sops.file import encrypt
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
@@ -35,7 +36,8 @@ def sealed(content, *identities):
 class ManagedCluster(PlannedSource):
     def __init__(self, manager):
         super().__init__(manager, "cluster")
-        self.handlers = RebuildHandlers(manager.writer, manager.key, self.planner, at_once)
+        backups = VolumeBackups(lambda: manager.view, manager.writer.execute, manager.key, manager.logs.session)
+        self.handlers = RebuildHandlers(manager.writer, manager.key, self.planner, at_once, backups)
         manager.sources.sync_now = lambda _name, *, insist, **options: self.sync(force=insist, **options)
         self.drift = DriftHandlers(manager.writer, manager.key, self.planner, at_once)
 
