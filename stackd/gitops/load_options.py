@@ -18,11 +18,12 @@ from stackd.spec.load_context import FileText, LoadContext
 
 
 def with_source_rules(context: LoadContext, settings: SourceSettings, file: StackFile, text: bytes) -> LoadContext:
-    """Add the dialect and the syntax of env files that the settings choose for the stack file with the content `text`."""
-    depends_on_name = not file.is_renamed and any(rules.env_file_format or rules.dialect for rules in settings.stacks.values())
+    """Add the dialect, defaults and syntax of env files that the settings choose for the stack file whose content is `text`."""
+    by_name = (rules.env_file_format or rules.dialect or rules.defaults for rules in settings.stacks.values())
+    depends_on_name = not file.is_renamed and any(by_name)
     name = (declared_name(text) if depends_on_name else "") or file.name
     rules = settings.rules_for(name + settings.environment.suffix, file.path)
-    return replace(context, env_file_format=rules.env_file_format, dialect=rules.dialect)
+    return replace(context, env_file_format=rules.env_file_format, dialect=rules.dialect, defaults=rules.defaults)
 
 
 def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str | None, text: bytes) -> tuple[str, str]:

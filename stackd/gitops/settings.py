@@ -18,13 +18,16 @@ from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.values import NotificationSettings, Recipients
 from stackd.gitops.windows import DeployWindow, parse_days
 from stackd.spec import nodes
+from stackd.spec.defaults import SOURCE_DEFAULTS
 from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.load_context import DOCKER_FORMAT
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems, in_file_order
+from stackd.spec.read.defaults import read_defaults
 from stackd.spec.schema_check import key_position, mismatches, node_at
+from stackd.spec.value import Value
 
 SETTINGS_FILE = ".stackd.yaml"
 """Name of the settings file. It is hidden, so it is never taken for a stack file."""
@@ -47,6 +50,7 @@ class DeployRules:
     dialect: str | None = None
     only: tuple[str, ...] | None = None
     files: tuple[str, ...] | None = None
+    defaults: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +63,7 @@ class StackRules:
     prunes: bool = True
     env_file_format: str = DOCKER_FORMAT
     dialect: str = ""
+    defaults: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +151,7 @@ class SourceSettings:
         return StackRules(
             *(
                 next((value for rules in configured if (value := getattr(rules, name)) is not None), getattr(default, name))
-                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format", "dialect")
+                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format", "dialect", "defaults")
             )
         )
 
@@ -166,6 +171,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         if all(problem.code == "spec.yaml.empty" for problem in exc.problems):
             return NO_SETTINGS
         raise
+    _check_defaults(root, problems)
     problems.raise_errors()
     found = mismatches("settings", root)
     found += () if found else _unlisted_environments(root)
@@ -174,6 +180,8 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         raise SpecErrors(in_file_order(found))
     configured: dict[str, Any] = plain(root)
     folders, stacks = configured.get("folders", {}), configured.get("stacks", {})
+    if "defaults" in configured:
+        configured = SOURCE_DEFAULTS | configured
     return SourceSettings(
         top=_rules(configured),
         folders={posixpath.normpath(name): _rules(rules) for name, rules in folders.items()},
@@ -247,9 +255,24 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         prunes=configured["prune"] != MANUAL if "prune" in configured else None,
         env_file_format=configured.get("env_file"),
         dialect=configured.get("dialect"),
+        defaults=str(configured["defaults"]) if "defaults" in configured else None,
         only=tuple(configured["only"]) if "only" in configured else None,
         files=tuple(map(posixpath.normpath, configured["files"])) if "files" in configured else None,
     )
+
+
+def _check_defaults(root: Node, problems: Problems) -> None:
+    """Report each unknown value of `defaults`. It comes before the schema's errors, since a newer file may have newer keys."""
+    top = _entries(root)
+    sections = ((kind, _entries(top.get(kind))) for kind in ("folders", "stacks", "environments"))
+    scopes = {"": top} | {f"{kind}.{name}.": _entries(node) for kind, named in sections for name, node in named.items()}
+    for prefix, rules in scopes.items():
+        if "defaults" in rules:
+            read_defaults(Value(rules["defaults"], f"{prefix}defaults", problems))
+
+
+def _entries(node: Node | None) -> dict[str, Node]:
+    return {name: entry.value for name, entry in node.entries.items()} if isinstance(node, nodes.Mapping) else {}
 
 
 def _window(configured: Mapping[str, str]) -> DeployWindow:

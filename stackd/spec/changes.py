@@ -39,6 +39,8 @@ _SECTIONS = {
     "drain_stop_first": "x-stackd.drain",
     "pin_image": "x-stackd.pin_image",
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
+    "max_crashes": "x-stackd.update.max_crashes",
+    "unless_data": "x-stackd.update.unless_data",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",
     "update_group": "x-stackd.update.group",

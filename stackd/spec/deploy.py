@@ -42,7 +42,7 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
-from stackd.spec.stack.service import HostFolders
+from stackd.spec.stack.service import HostFolders, UnlessData
 
 E = TypeVar("E", bound=StrEnum)
 
@@ -98,6 +98,8 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),
+        max_crashes=extension.max_crashes or 0,
+        unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
         update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )

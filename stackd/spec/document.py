@@ -258,6 +258,9 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     shared: bool | None = None
     unhealthy: str = ""
     group: str | None = None
+    defaults: str = ""
+    max_crashes: int | None = None
+    unless_data: tuple[str, ...] = ()
 
     @property
     def trigger(self) -> RunSettings | None:

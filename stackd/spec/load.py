@@ -34,6 +34,7 @@ from stackd.spec.assemble import assemble
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
+from stackd.spec.defaults import with_chosen_defaults
 from stackd.spec.document import BuildDocument, StackDocument
 from stackd.spec.dotenv import VARIABLES_FILE, with_variable_files
 from stackd.spec.encrypted import reject_encrypted
@@ -94,6 +95,8 @@ class LoadedStack:
     env_file_format: str = DOCKER_FORMAT
     variables: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
     dialect: str = ""
+    defaults: str = ""
+    """The `defaults` that the source's settings choose."""
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -127,6 +130,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         loaded.around.env_file_format,
         loaded.variables,
         loaded.around.dialect,
+        around.defaults,
     )
 
 
@@ -157,7 +161,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
         place = assembled.sources.position("x-stackd.dialect")
         problems.error("spec.dialect", "x-stackd.dialect cannot come from a variable", place, "write compose or swarm")
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
-    document = with_profiles(assembled.document, active)
+    document = with_chosen_defaults(with_profiles(assembled.document, active), around)
     _warn_of_base_values(document, around, assembled.sources, problems)
     if (suffix := around.named_environment.suffix) and (name := stack_name(document, around, Problems())):
         document = msgspec.structs.replace(document, name=name + suffix)

@@ -85,6 +85,8 @@ class LoadContext:
     """One of DIALECTS, unless the stack file sets another, or "" if nothing has chosen one."""
     merged: tuple[str, ...] = ()
     """The paths of `file` and its override files, as shown in errors. The loader fills them in."""
+    defaults: str = ""
+    """The `defaults` that the source's settings choose, or ""."""
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""

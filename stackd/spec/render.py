@@ -132,7 +132,8 @@ class _Renderer:
 
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
-    group = {} if section.group is None else {"group": section.group}
+    update = {name: value for name in ("group", "max_crashes") if (value := getattr(section, name)) is not None}
+    update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
     volume_keys = ("when_lost", "when_missing", "host_folders", "shared")
     volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
@@ -146,7 +147,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "unhealthy": section.unhealthy,
         "docker_socket": section.docker_socket,
         "volumes": volumes,
-        "update": {**deadline, **canary, **group} or None,
+        "update": {**deadline, **canary, **update} or None,
         "run": section.run if isinstance(section.run, str) else _record(section.run),
         "backup": _backup(section.backup) if section.backup is not None else None,
         "confirm": list(section.confirm),

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from stackd.base.ids import ServiceId
 from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
+from stackd.engine.outcome.first_crashes import count_crashes, with_crashes_excused
 from stackd.engine.schedule.scheduler import Guard
 from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
@@ -53,9 +54,10 @@ def judge_service(view: View, service: Service, stored: ServiceOutcome | None, m
         return replace(outcome, state=OutcomeState.FAILED, cause=cause)
     if condition is not None and condition.kind is ConditionKind.PAUSED:
         return replace(outcome, state=OutcomeState.PAUSED)
-    deadline = next_deadline(view, service, stored, list(awaited.values()))
+    outcome, crashes = count_crashes(view, service, outcome, None if stored.state is OutcomeState.FAILED else marked)
+    deadline = Deadline(is_missed=True) if crashes else next_deadline(view, service, stored, list(awaited.values()))
     if deadline.is_missed:
-        cause = stored.cause if stored.deadline.is_missed else describe_missed_deadline(view, service)
+        cause = stored.cause if stored.deadline.is_missed else crashes or describe_missed_deadline(view, service)
         return replace(outcome, state=OutcomeState.FAILED, cause=cause, deadline=deadline)
     return replace(outcome, state=OutcomeState.WAITING if awaited else OutcomeState.ROLLING, deadline=deadline)
 
@@ -144,7 +146,7 @@ def _reopen_neighbours(view: View, changed: Service) -> dict[ServiceId, ServiceO
     """
     missed = (one for one in view.outcomes_in(OutcomeState.FAILED) if one.deadline.is_missed)
     return {
-        row.id: with_time_to_recover(view, row, one)
+        row.id: with_time_to_recover(view, row, with_crashes_excused(view, row, one))
         for one in missed
         if (row := view.services.get(one.service_id)) is not None
         if row.stack == changed.stack and row.spec_version < changed.spec_version and not row.frozen

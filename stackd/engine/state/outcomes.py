@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
+from stackd.base import levels
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
@@ -89,6 +90,8 @@ class ServiceOutcome(Record, tag="service-outcome"):
     deadline: Deadline = Deadline()
     has_converged: bool = False
     rollback: Cause | None = None
+    excused_crashes: Annotated[int, levels.since(8)] = 0
+    """The failures of each replica that don't count towards `max_crashes` (`outcome.first_crashes`)."""
 
     @property
     def key(self) -> str:

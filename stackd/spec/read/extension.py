@@ -15,11 +15,12 @@ from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
 from stackd.spec.read.canary import read_canary
+from stackd.spec.read.defaults import read_defaults
 from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
-from stackd.spec.stack.service import HostFolders
+from stackd.spec.stack.service import HostFolders, UnlessData
 from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
@@ -33,6 +34,7 @@ def read_stack_extension(value: Value) -> Extension:
         _common(fields),
         env_file=env_file,
         rehearse=fields.read("rehearse", read_rehearsal, None),
+        defaults=fields.read("defaults", read_defaults, ""),
         dialect=fields.read("dialect", lambda field: field.choice(DIALECTS), ""),
     )
 
@@ -50,11 +52,17 @@ def read_service_extension(value: Value) -> Extension:
         progress_deadline=update.read("progress_deadline", duration, None),
         canary=update.read("canary", read_canary, None),
         group=update.read("group", Value.text, None),
+        max_crashes=update.read("max_crashes", Value.integer, None),
+        unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
         run=run,
         backup=backup,
         routes=routes,
         confirm=confirm,
     )
+
+
+def _unless_data(value: Value) -> tuple[str, ...]:
+    return tuple(item.choice(tuple(UnlessData)) for item in value.distinct_items())
 
 
 def _confirmed_keys(value: Value) -> tuple[str, ...]:

@@ -141,7 +141,8 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket dialect env_file rehearse volumes",
+    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket"
+    " defaults dialect env_file rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -160,7 +161,7 @@ SERVICE_EXTENSION = _keys(
     wave=_ORDER,
 )
 
-UPDATE_EXTENSION = _keys("progress_deadline canary group")
+UPDATE_EXTENSION = _keys("progress_deadline canary group max_crashes unless_data")
 
 CANARY = _keys("tasks time then")
 

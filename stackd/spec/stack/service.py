@@ -32,6 +32,14 @@ class FailureAction(enum.StrEnum):
     ROLLBACK = "rollback"
 
 
+class UnlessData(enum.StrEnum):
+    """The keys under `deploy` that `x-stackd.update.unless_data` can name."""
+
+    UPDATE_ORDER = "update_config.order"
+    FAILURE_ACTION = "update_config.failure_action"
+    ROLLBACK_ORDER = "rollback_config.order"
+
+
 class UpdateConfig(Record):
     """The settings of a rolling update or rollback.
 
@@ -179,6 +187,10 @@ class ServiceSettings(Record):
     """Several tasks are meant to write to the same volume or host folder."""
     update_group: Annotated[str, since(8)] = ""
     """The services of a stack that have the same group stop their members in turn (`engine.slots.members`)."""
+    max_crashes: Annotated[int, since(8)] = 0
+    """The crash of a replica at which the service's first deployment has failed. With 0, only its deadline decides."""
+    unless_data: Annotated[tuple[UnlessData, ...], since(8)] = ()
+    """The settings that don't apply if nodes keep an anonymous volume for the service, such as its image's VOLUME."""
 
 
 class KeyEffect(enum.StrEnum):

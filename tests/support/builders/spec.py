@@ -152,7 +152,7 @@ services:
     x-stackd:
       drain: start-first
       executor: process
-      update: {progress_deadline: 1h, group: web}
+      update: {progress_deadline: 1h, group: web, max_crashes: 3, unless_data: [update_config.order]}
       unhealthy: keep
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,
         before_update: true}

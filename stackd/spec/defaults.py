@@ -1,0 +1,154 @@
+"""Fills in the keys that a file omits, as its `defaults` line chooses (docs/design/067-defaults.md). Pure.
+
+The result has only keys that a user could have written, so nothing after the loader knows about the line. What a released value
+fills in must never change: better defaults get a new value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from stackd.base.time import MILLISECOND, MINUTE, SECOND, Duration
+from stackd.spec.compose_dialect import with_compose_meaning
+from stackd.spec.deploy import JOB_MODES, mode_of, settings_of
+from stackd.spec.document import (
+    DeployDocument,
+    Extension,
+    HealthcheckDocument,
+    MountDocument,
+    ServiceDocument,
+    StackDocument,
+    UpdateDocument,
+)
+from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.mounts import is_node_local
+from stackd.spec.path_problems import PathProblems
+from stackd.spec.problems import Problems
+from stackd.spec.resolve.volumes_from import with_inherited_volumes
+from stackd.spec.source_map import SourceMap
+from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
+from stackd.spec.stack.service import HostFolders, UnlessData
+
+SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
+"""The keys that the line fills in at the top of `.stackd.yaml`."""
+
+START_INTERVAL = Duration(500 * MILLISECOND)
+MAX_RESTART_DELAY = Duration(MINUTE)
+MAX_CRASHES = 3
+
+
+def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackDocument:
+    """Return a merged stack with the defaults of each service filled in. An included file's line covers its own services."""
+    chosen = [name for name, one in document.services.items() if one.extension.defaults or around.defaults]
+    if not chosen:
+        return document
+    as_compose = around.env_file_format == COMPOSE_FORMAT
+    meant = with_compose_meaning(document) if as_compose else document
+    meant = with_inherited_volumes(meant, PathProblems(Problems(), SourceMap()))  # `resolve` reports the problems
+    filled = {name: _filled(document.services[name], meant, as_compose=as_compose) for name in chosen}
+    return replace(document, services=document.services | filled)
+
+
+def _filled(service: ServiceDocument, stack: StackDocument, *, as_compose: bool) -> ServiceDocument:
+    """Fill in one service as it was written. In `stack`, it also has the mounts and the mode that other services give it."""
+    meant = stack.services[service.name]
+    written = [one.value for one in meant.volumes if one.value.type != MountType.TMPFS and not one.value.read_only]
+    service = _with_extension(service, executor=CONTAINER, pin_image=True)
+    if written and service.extension.when_lost == WhenLost.RESTORE:
+        service = _with_extension(service, fence=True)
+    if any(one.type == MountType.BIND for one in written):
+        service = _with_extension(service, host_folders=HostFolders.LOCAL.value)
+    if service.deploy.restart_policy is None or service.deploy.restart_policy.delay is None:
+        service = _with_extension(service, max_restart_delay=MAX_RESTART_DELAY)
+    if mode_of(meant) in JOB_MODES:
+        return service
+    if service.depends_on or len(stack.services) == 1:  # any other service may crash until a neighbour is up
+        service = _with_extension(service, max_crashes=MAX_CRASHES)
+    service = _as_member(service, stack, written)
+    if written or service.extension.fence:
+        return service
+    deploy, keys = _safe_updates(service.deploy, starts_first=_has_route(meant) and _can_run_twice(meant, stack))
+    if as_compose:  # its image may have a VOLUME, which is then kept
+        service = replace(service, extension=replace(service.extension, unless_data=(*service.extension.unless_data, *keys)))
+    return replace(service, deploy=deploy, healthcheck=service.healthcheck and _with_early_checks(service.healthcheck))
+
+
+def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocument:
+    omitted = {name: value for name, value in values.items() if getattr(service.extension, name) == getattr(Extension(), name)}
+    return replace(service, extension=replace(service.extension, **omitted))
+
+
+def _as_member(service: ServiceDocument, stack: StackDocument, written: Sequence[MountDocument]) -> ServiceDocument:
+    """Let replicas with their own data stop in turn, also if they are scaled by hand, and keep those that are unhealthy."""
+    has_copies = mode_of(service) is ServiceMode.REPLICATED and any(_is_on_node(one, stack) for one in written)
+    if service.extension.group or (has_copies and settings_of(service).replicas > 1):
+        service = _with_extension(service, unhealthy="keep")
+    if not has_copies:
+        return service
+    is_taken = any(one.extension.group == service.name for one in stack.services.values())
+    return _with_extension(service, group=f"service:{service.name}" if is_taken else service.name)
+
+
+def _is_on_node(mount: MountDocument, stack: StackDocument) -> bool:
+    if mount.type == MountType.BIND:
+        return not mount.source.endswith(".sock")
+    volume = stack.volumes.get(mount.source)
+    return volume is None or is_node_local(volume.driver, volume.driver_opts)
+
+
+def _safe_updates(deploy: DeployDocument, *, starts_first: bool) -> tuple[DeployDocument, list[str]]:
+    """Choose rollback, and start-first if possible. Return the section, and the keys that were filled in.
+
+    A file that updates stop-first has a reason that holds for rollbacks too.
+    """
+    update, rollback, keys = deploy.update_config or UpdateDocument(), deploy.rollback_config, list[str]()
+    if not update.failure_action:
+        update = replace(update, failure_action=FailureAction.ROLLBACK.value)
+        keys.append(UnlessData.FAILURE_ACTION.value)
+    if starts_first and not update.order:
+        update = replace(update, order=UpdateOrder.START_FIRST.value)
+        keys.append(UnlessData.UPDATE_ORDER.value)
+    if starts_first and update.order == UpdateOrder.START_FIRST and not (rollback and rollback.order):
+        rollback = replace(rollback or UpdateDocument(), order=update.order)
+        keys.append(UnlessData.ROLLBACK_ORDER.value)
+    return replace(deploy, update_config=update, rollback_config=rollback), keys
+
+
+def _with_early_checks(check: HealthcheckDocument) -> HealthcheckDocument:
+    """Check often until the first regular check is due. Docker uses `start_interval` only during a `start_period`.
+
+    A section without a command only adjusts the image's check, whose start period is unknown here and must not be shortened.
+    """
+    interval = check.interval or 30 * SECOND
+    period = Duration(min(interval, MINUTE)) if check.test and check.start_period is None else check.start_period
+    if check.disable or check.test == ("NONE",) or check.start_interval is not None or interval <= START_INTERVAL or not period:
+        return check
+    return replace(check, start_interval=START_INTERVAL, start_period=period)
+
+
+def _has_route(service: ServiceDocument) -> bool:
+    if service.extension.routes or not (service.labels or service.deploy.labels):
+        return bool(service.extension.routes)
+    from stackd.spec.routing.labels import routing_in  # imported lazily: most services have no labels
+
+    return any(routing_in(labels).routers for labels in (service.deploy.labels, service.labels))
+
+
+def _can_run_twice(service: ServiceDocument, stack: StackDocument) -> bool:
+    """Return True if a service without data has nothing that a replica's old and new task can't share."""
+    reserved = service.deploy.resources.reservations
+    return not (
+        any(one.value.mode == PublishMode.HOST and one.value.published for one in service.ports)
+        or service.network_mode
+        or any(":" in one.network_mode and stack.service_for(one.network_mode) is service for one in stack.services.values())
+        or any(stack.networks[key].name == "host" for key in service.networks.keys() & stack.networks.keys())
+        or any(one and (one.ipv4_address or one.ipv6_address or one.mac_address) for one in service.networks.values())
+        or service.mac_address
+        or service.devices
+        or service.gpus
+        or (reserved and reserved.devices)
+        or service.deploy.placement.max_replicas_per_node
+        or any(one.value.type == MountType.VOLUME for one in service.volumes)  # even a reader is updated stop-first
+    )
