@@ -13,7 +13,7 @@ from stackd.docker_api.fields import common_fields
 from stackd.docker_api.filters import Filters
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.docker_api.spec_to_json import resources_body
-from stackd.engine.schedule.scheduler import ENCRYPTED
+from stackd.engine.schedule.network_drivers import ENCRYPTED
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View

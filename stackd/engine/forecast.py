@@ -25,6 +25,7 @@ from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply
 from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.reported_data import assumed_data, shared_folders
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import spec_of
@@ -182,6 +183,7 @@ class ForecastRun:
 
     def run(self, inputs: Sequence[Input], abandoned: Callable[[], bool]) -> Forecast:
         now = self._start
+        self._shared_folders = shared_folders(self._store.view, self._store.view.services.values())
         self._image_checks = _image_checks(self._store.view)
         for task in self._store.view.tasks.values():
             self._records[task.service_id] += 1
@@ -341,6 +343,8 @@ class ForecastRun:
         if expected is None or expected.state is not state:
             if state is TaskState.RUNNING:
                 status = msgspec.structs.replace(status, check_interval_ns=self._check_interval(task))
+            if status.state < TaskState.READY <= state <= TaskState.RUNNING:
+                status = msgspec.structs.replace(status, data=assumed_data(view, task, self._shared_folders))
             report = self._expected[task.id] = msgspec.structs.replace(status, state=state, message="forecast")
             self._push(after(now, duration), report)
 

@@ -11,6 +11,7 @@ from typing import Protocol
 from stackd.api.agent.messages import FromAgent, FromManager, RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
+from stackd.engine.state.persistent_volumes import is_folder
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +37,8 @@ async def _remove(volumes: VolumeRemover, names: tuple[str, ...], stream: Stream
     removed: list[str] = []
     for name in names:
         try:
-            await volumes.remove_volume(name)
+            if not is_folder(name):  # a host folder is only forgotten
+                await volumes.remove_volume(name)
             removed.append(name)
         except (StackdError, OSError) as error:
             log.warning("failed to remove a volume: volume=%s error=%s", name, error)

@@ -12,7 +12,7 @@ from stackd.engine.slots.slots import Slot, accepts_tasks, node_matches, spec_of
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.ledger import is_schedulable
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
@@ -32,7 +32,7 @@ def pull_given_up_at(view: View, slot: Slot, task: Task) -> Instant:
     if not status.lacks_image or task.iteration or not task.slot or len(slot.live) > 1:
         return Instant(0)
     spec = spec_of(view, task.spec)
-    if persistent_volumes(spec) or spec.restart.condition is RestartCondition.NONE:
+    if is_pinned(view, task) or spec.restart.condition is RestartCondition.NONE:
         return Instant(0)
     others = (node for node in view.nodes.values() if node.id != task.node_id and node_matches(view, spec, node.id))
     has_choice = any(is_schedulable(node, view.node_statuses.get(node.id)) for node in others)

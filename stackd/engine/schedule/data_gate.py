@@ -46,8 +46,8 @@ def choices_for_new_volume(view: View, name: str, target: str) -> str:
     """Return the commands that let a volume start although its target has another cluster's backup."""
     restore = f"stackd volume restore {name} --from {target}{' --to NODE' if len(view.nodes) > 1 else ''}"
     nodes = (node_argument(view, one.node_id) for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.FOUND)
-    found = "".join(f", use the copy on {node}: `stackd volume release {name} --to {node}`" for node in nodes)
-    return f"restore it: `{restore}`{found}, or start empty: `stackd volume release {name}`"
+    found = "".join(f", or use the copy on {node}: `stackd volume release {name} --to {node}`" for node in nodes)
+    return f"restore it: `{restore}`" + (found or f", or start empty: `stackd volume release {name}`")
 
 
 def unreported_nodes(view: View, name: str) -> list[NodeId]:

@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stackd.engine.schedule.filters import Filter, applicable_filters
+from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
-from stackd.engine.schedule.scheduler import network_drivers
 from stackd.engine.slots.volumes import VolumeAffinity, nodes_with_stale_copies, volume_affinity_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.view import View
 
 
@@ -43,7 +43,7 @@ def build_filter_report(view: View, service: Service, task: Task | None = None) 
     row = view.specs.get(digest)
     if row is None:
         return FilterReport(TaskRequirements(), ())
-    volumes = persistent_volumes(row.spec)
+    volumes = pinning_data(view, service, row.spec, task.slot if task is not None else service.settings.replicas + 1)
     demand = TaskRequirements.of(row.spec, network_drivers(view, row.spec), nodes_with_stale_copies(view, volumes), service)
     accounts = NodeSet(view)
     accounts.start_group(service, digest)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from stackd.base.ids import ServiceId, SpecDigest
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import data_of_task
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
@@ -23,7 +23,7 @@ def most_constrained_first(view: View, groups: TaskGroups) -> TaskGroups:
     matching: dict[tuple[str, ...], int] = {(): len(view.nodes)}
 
     def spare_nodes(spec: TaskSpec, tasks: list[Task]) -> int:
-        if tasks[0].node_id or any(copy.holders for name in persistent_volumes(spec) for copy in view.copies_of(name)):
+        if tasks[0].node_id or any(copy.holders for name in data_of_task(view, tasks[0]) for copy in view.copies_of(name)):
             return 0
         constraints, limit = spec.placement.constraints, spec.placement.max_per_node
         if constraints not in matching:

@@ -23,8 +23,7 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.failures import FAILURE_THRESHOLD
 from stackd.engine.state.missing_volumes import awaited_restore
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.mounted_data import host_folders
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View

@@ -15,8 +15,7 @@ from stackd.base.ids import ServiceId
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import OVERLAY, Service
-from stackd.engine.state.mounted_data import host_folders
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 

@@ -24,6 +24,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
 
@@ -137,6 +138,8 @@ class _ServiceRebalancer:
             live = slot.live
             task = live[0] if len(live) == 1 and live[0].node_id == node_id else None
             if task is None or not self._wanted.is_up_to_date(task) or task.gate is not None or task.replaces:
+                continue
+            if is_pinned(self._draft, task):
                 continue
             if self._draft.status_of(task.id).state is TaskState.RUNNING and last_move_attempt(slot, task) is None:
                 return slot, task

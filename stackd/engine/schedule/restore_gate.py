@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from itertools import chain
 
 from stackd.base.ids import NodeId
+from stackd.engine.schedule.fit import Demand, why_unfit, why_unmet
 from stackd.engine.schedule.placement import PlacementFailure, Placements
-from stackd.engine.slots.slots import node_matches, spec_of
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.data_history import data_history, update_data_history
 from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import awaited_restore, restoring_service
 from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
-from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import node_argument
 
@@ -46,18 +46,13 @@ def hold_for_restores(draft: Draft, missing: tuple[str, ...], placements: Placem
 def _other_nodes(view: View, placements: Placements) -> Iterator[NodeId]:
     """Yield the nodes that a task could use too. A job that shares a database's volume may be placed before the database."""
     if (task := view.tasks.get(next(iter(placements.assigned)))) is not None:
-        yield from sorted(node.id for node in view.nodes.values() if node_matches(view, spec_of(view, task.spec), node.id))
+        demand = Demand("the task", spec_of(view, task.spec), service=view.services.get(task.service_id))
+        yield from sorted(node.id for node in view.nodes.values() if not why_unmet(view, [demand], node.id))
 
 
 def _suits(view: View, volume: str, node_id: NodeId) -> bool:
-    node, status, service = view.nodes.get(node_id), view.node_statuses.get(node_id), restoring_service(view, volume)
-    if node is None or status is None or service is None or (row := view.specs.get(service.spec)) is None:
-        return False
-    return (
-        node.availability is Availability.ACTIVE
-        and status.state is not NodeState.DOWN
-        and node_matches(view, row.spec, node_id)
-    )
+    service = restoring_service(view, volume)
+    return service is not None and not why_unfit(view, [service], node_id)
 
 
 def _describe(view: View, restore: AwaitedRestore) -> PlacementFailure:

@@ -18,6 +18,7 @@ from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
 from stackd.engine.schedule.group_order import TaskGroups, most_constrained_first
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
+from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.schedule.restore_gate import hold_for_restores
@@ -37,10 +38,11 @@ from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import is_missing
-from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Service, Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.resources import Generic
 from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import ACTIVE
@@ -112,9 +114,8 @@ def _assign_group(
         return
     nodes.start_group(service, digest)
     spec = spec_of(draft, digest)
-    volumes = persistent_volumes(spec)
-    missing = tuple(name for name in volumes if is_missing(draft, name))
-    for batch in _batches(draft, service_id, tasks):
+    for volumes, batch in _by_data(draft, service, spec, _batches(draft, service_id, tasks)):
+        missing = tuple(name for name in volumes if is_missing(draft, name))
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
         blocked = blocked_by_silent_hosts(draft, service, batch) | blocked_by_volumes(draft, batch, affinities, volumes)
@@ -143,7 +144,7 @@ def _assign_group(
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
                 assigned = _assign_task(draft, task, placements.assigned[task.id], given, owner)
-                hold_volumes(draft, service, assigned, volumes)
+                hold_volumes(draft, service, assigned, persistent_volumes(spec))
         _mark_pending(
             draft,
             service,
@@ -155,6 +156,17 @@ def _assign_group(
         )
 
 
+def _by_data(
+    view: View, service: Service, spec: TaskSpec, batches: Iterator[list[Task]]
+) -> Iterator[tuple[tuple[str, ...], list[Task]]]:
+    """Split each batch into the tasks that need data of the same names, and yield those with the names."""
+    for batch in batches:
+        parts: dict[tuple[str, ...], list[Task]] = {}
+        for task in batch:
+            parts.setdefault(pinning_data(view, service, spec, task.slot), []).append(task)
+        yield from sorted(parts.items(), key=lambda part: -len(part[0]))
+
+
 def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
     """Yield batches of tasks to schedule: first those already in the Raft log entry being built, then as many others as fit
     into it.
@@ -164,25 +176,6 @@ def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator
         yield fresh
     rest = [task for task in tasks if task.id not in draft.changed(Task)]
     yield from draft.budgeted(service_id, [rest[at : at + BATCH_SIZE] for at in range(0, len(rest), BATCH_SIZE)])
-
-
-ENCRYPTED = "encrypted"
-"""Pseudo network driver that a node advertises if it supports encrypted networks."""
-
-
-def network_drivers(view: View, spec: TaskSpec) -> list[str]:
-    """Return the network drivers that a node needs for a spec, excluding those built into stackd or present on every node."""
-    specs = [row.spec for one in spec.networks if (row := view.networks.get(one.network)) is not None]
-    drivers = {one.driver for one in specs} - {OVERLAY, *NODE_LOCAL}
-    return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and any_node_encrypts(view) else set()))
-
-
-def any_node_encrypts(view: View) -> bool:
-    """Return True if any node supports encrypted networks.
-
-    If so, tasks on such networks are scheduled only on those nodes. Otherwise encrypted networks are local to each node.
-    """
-    return any(f"network:{ENCRYPTED}" in status.description.features for status in view.node_statuses.values())
 
 
 def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic, network_task: TaskId) -> Task:

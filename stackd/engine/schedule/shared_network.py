@@ -18,7 +18,7 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, node_matches, spec_of
 from stackd.engine.slots.volumes import volume_affinity_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
@@ -88,7 +88,9 @@ def beside_network_users(view: View, service: Service, spec: TaskSpec, tasks: li
         narrowed = msgspec.structs.replace(spec, placement=placement)
         if any(_suits(view, narrowed, node.id) for node in view.nodes.values()):
             spec = narrowed
-        affinity = volume_affinity_of(view, user, tasks[0], persistent_volumes(needs.spec)) if tasks else None
+        affinity = (
+            volume_affinity_of(view, user, tasks[0], pinning_data(view, user, needs.spec, tasks[0].slot)) if tasks else None
+        )
         if affinity is not None and _suits(view, spec, affinity.copy.node_id):
             tasks = [task if task.node_id else msgspec.structs.replace(task, node_id=affinity.copy.node_id) for task in tasks]
     return spec, tasks

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 
 import msgspec
@@ -19,7 +20,9 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import describe_data
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
@@ -104,28 +107,36 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
     """
     if affinity is None or failure.code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED):
         return failure
-    name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
-    if affinity.copy.node_id in draft.nodes:
-        where = node_argument(draft, affinity.copy.node_id)
-    if affinity.other is not None:
-        other = affinity.other.hostname or affinity.other.node_id
-        why = f"the task's volumes are on two nodes, {name} on {where} and {affinity.other.name} on {other}"
-        return PlacementFailure(VOLUME_ELSEWHERE, f"{why}; release one with `stackd volume release`", lacks_room=False)
-    if away := unavailable_reason(draft, affinity):
-        options = (
-            f"bring {where} back,{_recovery_hint(draft, affinity)} or start without the data: `stackd volume release {name}`"
-        )
-        return PlacementFailure(VOLUME_ELSEWHERE, f"volume {name} is on {where}, which {away}; {options}", lacks_room=False)
-    return replace(failure, message=f"volume {name} is on {where}: {failure.message}")
+    copy, where = affinity.copy, _node_of(draft, affinity.copy)
+    if (other := affinity.other) is not None:
+        why = f"the task's volumes are on two nodes, {copy.name} on {where} and {other.name} on {_node_of(draft, other)}"
+        leaving, staying = (copy, other) if unavailable_reason(draft, affinity) else (other, copy)
+        choices = ways_to_leave(draft, leaving, _node_of(draft, staying))
+    elif away := unavailable_reason(draft, affinity):
+        why = f"{describe_data(copy)} is on {where}, which {away}"
+        choices = [f"bring {where} back", *ways_to_leave(draft, copy)]
+    else:
+        return replace(failure, message=f"{describe_data(copy)} is on {where}: {failure.message}")
+    return PlacementFailure(VOLUME_ELSEWHERE, "; ".join(filter(None, (why, ", or ".join(choices)))), lacks_room=False)
 
 
-def _recovery_hint(view: View, affinity: VolumeAffinity) -> str:
-    """Return the part of a scheduling error that tells the user how to keep a volume's data: move the volume if its node is
-    reachable, otherwise restore a backup if there may be one.
+def ways_to_leave(view: View, copy: Volume, to: str = "NODE") -> list[str]:
+    """Return the instructions that let the users of a copy run on the node `to`.
+
+    Only those for a lost node give up any data: a node that is connected, or whose host answers, still has the latest.
     """
-    copy, status = affinity.copy, view.node_statuses.get(affinity.copy.node_id)
+    status, name = view.node_statuses.get(copy.node_id), shlex.quote(copy.name)
     if status is not None and status.state is NodeState.READY:
-        return f" move the data: `stackd volume move {copy.name} --to NODE`,"
+        if is_folder(copy.name):
+            return [f"stop the service, copy the folder to {to}, and run `stackd volume release {name} --to {to}`"]
+        return [f"move the data: `stackd volume move {name} --to {to}`"]
+    if status is not None and (status.state is not NodeState.DOWN or status.is_unhealthy or status.host_answers):
+        return []
     is_record_outdated = copy.since <= data_history(view).restored_at and view.cluster and view.cluster.backup_targets
     has_backup = is_record_outdated or (copy.backup is not None and copy.backup.at)
-    return f" restore its backup: `stackd volume restore {copy.name} --to NODE`," if has_backup else ""
+    restore = [f"restore its backup: `stackd volume restore {name} --to {to}`"] if has_backup else []
+    return [*restore, f"start without the data: `stackd volume release {name}`"]
+
+
+def _node_of(view: View, copy: Volume) -> str:
+    return node_argument(view, copy.node_id) if copy.node_id in view.nodes else copy.hostname or copy.node_id

@@ -20,8 +20,9 @@ from stackd.engine.slots.volumes import has_own_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_mounts
+from stackd.engine.state.persistent_volumes import writable_mounts
 from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
@@ -35,11 +36,11 @@ def may_strand(view: View, task: Task) -> bool:
 
 
 def is_tied_to_node(view: View, task: Task) -> bool:
-    """Return True if a replica has data on its node: in a volume, or in a mount to which a constraint pins it."""
+    """Return True if a replica has data on its node: data that pins it, or a mount to which a constraint pins it."""
     row = view.specs.get(task.spec)
     if row is None or not task.slot:
         return False
-    return bool(persistent_volumes(row.spec) or (row.spec.placement.constraints and writable_mounts(row.spec)))
+    return bool(is_pinned(view, task) or (row.spec.placement.constraints and writable_mounts(row.spec)))
 
 
 def review_stranded(draft: Draft, dirty: Dirty) -> None:

@@ -13,6 +13,7 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
@@ -51,6 +52,7 @@ def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
         drains_start_first(slots)
         and (node is not None and node.availability is Availability.DRAIN)
         and not is_lost(view, task)
+        and not is_pinned(view, task)
         and view.status_of(task.id).state is TaskState.RUNNING
         and len(slot.live) == 1
         and slots.wanted.is_up_to_date(task)

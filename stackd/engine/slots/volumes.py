@@ -1,6 +1,6 @@
-"""Tracking of the nodes that hold named volumes, so that each task runs where its data is.
+"""Tracking of the nodes that hold data (`state.task_data`), so that each task runs where its data is.
 
-A *copy* is a named volume on one node (`status.Volume`), and its *holders* are the slots whose data it contains. A slot holds a
+A *copy* is such data on one node (`status.Volume`), and its *holders* are the slots whose data it contains. A slot holds a
 copy from the moment its task is assigned to the node, and releases it if that task never starts. After that only a user or the
 service's `when_lost` setting can release it. A slot holds at most one copy of a volume: the one used by its newest started
 task.
@@ -16,7 +16,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, is_only_silent, spec_of
+from stackd.engine.slots.slots import is_live, is_only_silent, node_matches, spec_of
 from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.data_history import (
     record_decision,
@@ -29,8 +29,9 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
 from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.task_data import holder_of, is_pinned
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
@@ -65,11 +66,11 @@ def volume_affinity_of(
     """Return where the data of the task's `volumes` is stored, which pins the task to that node. Return None if the task may
     run on any node. The restored copies on the nodes in `taken` go to other replicas.
     """
-    copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name, taken)) is not None]
+    copies = [copy for name in volumes if (copy := _copy_for(view, holder_of(service, task), name, taken)) is not None]
     for name in [name for name in volumes if all(copy.name != name for copy in copies)]:
         free = [copy for copy in unclaimed_copies(view, name) if copy.node_id not in taken]
         copies += ([copy for copy in free if copies and copy.node_id == copies[0].node_id] or free)[:1]
-    if not copies:
+    if not (copies := copies or _folders_of_others(view, service, task, volumes)[:1]):
         return None
     return VolumeAffinity(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
 
@@ -85,7 +86,7 @@ def _copy_for(view: View, holder: Holder, name: str, taken: Container[NodeId] = 
     copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
     own = next((copy for copy in copies if holder in copy.holders), None)
     is_template = "{{" in name
-    if own is not None or (is_template and ".Service" in name):
+    if own is not None or is_folder(name) or (is_template and ".Service" in name):
         return own
     has_restored = any(one.candidacy is Candidacy.RESTORED and one.node_id not in taken for one in unclaimed_copies(view, name))
     shared = [
@@ -97,11 +98,34 @@ def _copy_for(view: View, holder: Holder, name: str, taken: Container[NodeId] = 
     return min(shared, key=lambda one: one[:2])[2] if shared else None
 
 
+def _folders_of_others(view: View, service: Service, task: Task, names: tuple[str, ...]) -> list[Volume]:
+    """Return the host folders that a new single replica would take over or share, as after a service was renamed.
+
+    A path may mean different data on each node, so only the nodes that the service is meant for count.
+    """
+    paths = [name for name in names if is_folder(name) and "{{" not in name]
+    if not paths or service.settings.replicas > 1 or was_placed(view, task):
+        return []
+    held = sorted((copy for path in paths for copy in view.copies_of(path) if copy.holders), key=lambda copy: copy.key)
+    spec, home = spec_of(view, task.spec), service.settings.project_node
+    return [
+        copy
+        for copy in held
+        if home in ("", copy.node_id) and (not spec.placement.constraints or node_matches(view, spec, copy.node_id))
+    ]
+
+
+def was_placed(view: View, task: Task) -> bool:
+    """Return True if an earlier task of the same replica has had a node."""
+    return any(one.node_id and one.id != task.id for one in view.tasks_in_slots(task.service_id, {slot_key(task)}))
+
+
 def has_own_data(view: View, service: Service, task: Task) -> bool:
     """Return True if the copies on a task's node still belong to its replica, and none of them is in doubt."""
-    copies = (copy_on(view, name, task.node_id) for name in persistent_volumes(spec_of(view, task.spec)))
+    reported = (one.name for one in view.status_of(task.id).data if is_pinned(view, task))
+    copies = (copy_on(view, name, task.node_id) for name in (*persistent_volumes(spec_of(view, task.spec)), *reported))
     return all(
-        _holder(service, task) in copy.holders and find_dispute(view, copy.name, copy.node_id) is None for copy in copies
+        holder_of(service, task) in copy.holders and find_dispute(view, copy.name, copy.node_id) is None for copy in copies
     )
 
 
@@ -120,8 +144,8 @@ def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
         return "is being drained" if node.availability is Availability.DRAIN else "is paused"
     if status.state is NodeState.READY:
         return ""
-    if status.trouble:
-        return f"is unhealthy: {status.trouble}"
+    if status.trouble or status.is_unhealthy:
+        return f"is unhealthy: {status.trouble or status.message}"
     if status.host_answers:
         return "is down, although its host answers"
     return "is down" if status.state is NodeState.DOWN else "is unreachable"
@@ -137,7 +161,7 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
     for name in volumes:
         copy = copy_on(draft, name, task.node_id)
         copy = _taken_into_use(draft, copy) if is_stale(copy) else copy
-        holders = _sorted({*copy.holders, _holder(service, task)})
+        holders = _sorted({*copy.holders, holder_of(service, task)})
         since = copy.since or (draft.now if _may_have_data(draft, task, name) else Instant(0))
         draft.put(msgspec.structs.replace(copy, holders=holders, since=since, candidacy=None))
 
@@ -177,7 +201,7 @@ def track_existing_volumes(draft: Draft) -> None:
     for task in draft.tasks.values():
         service = draft.services.get(task.service_id)
         if service is not None and task.node_id and not is_terminal(draft.status_of(task.id).state):
-            by_holder.setdefault(_holder(service, task), []).append((service, task))
+            by_holder.setdefault(holder_of(service, task), []).append((service, task))
     for holder, entries in by_holder.items():
         if holder.slot and len({task.node_id for _, task in entries}) > 1:
             continue  # the slot is moving, and `reconcile_volumes` finds out which copy it uses
@@ -229,7 +253,7 @@ def _release_old_copies(draft: Draft, service: Service, task: Task, volumes: lis
     """Unpin a replica from the copies of `volumes` on the node of its old `task`, because a newer task of the replica has
     started with these volumes on another node. A copy that another service of the same name uses stays pinned.
     """
-    holder = _holder(service, task)
+    holder = holder_of(service, task)
     for name in volumes:
         copy = copy_on(draft, name, task.node_id)
         if holder in copy.holders and not _services_using(draft, holder, copy) - {service.id}:
@@ -253,7 +277,7 @@ def _reconcile_ended(draft: Draft, service: Service, task: Task, volume: str, *,
 
     Data is recorded immediately, because the task's record may be deleted before the replica's other tasks end.
     """
-    holder = _holder(service, task)
+    holder = holder_of(service, task)
     copy = draft.volumes.get(f"{volume}@{task.node_id}")
     if copy is None or copy.since or holder not in copy.holders:
         return
@@ -272,7 +296,7 @@ def _services_using(view: View, holder: Holder, copy: Volume) -> set[ServiceId]:
         for task in view.tasks_of_node(copy.node_id)
         if not is_terminal(view.status_of(task.id).state)
         and (service := view.services.get(task.service_id)) is not None
-        and _holder(service, task) == holder
+        and holder_of(service, task) == holder
         and (row := view.specs.get(task.spec)) is not None
         and copy.name in persistent_volumes(row.spec)
     }
@@ -282,7 +306,7 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
     """Unpin the task's replica from the copies that are missing, or on a down or removed node, so that it can start without
     its data. A global task can't go elsewhere, so it only gives up a missing copy on its own node.
     """
-    holder = _holder(service, task)
+    holder = holder_of(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
         is_missing = is_gone(copy) and task.node_id in ("", copy.node_id)
         if is_missing or (task.slot and _is_node_lost(draft, copy.node_id) and not is_only_silent(draft, copy.node_id)):
@@ -301,18 +325,10 @@ def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
     """
     left = _sorted(set(copy.holders) - set(holders))
     if left or copy.since:
-        draft.put(msgspec.structs.replace(copy, holders=left))
+        abandoned_by = holders[0] if holders and _is_node_lost(draft, copy.node_id) else copy.abandoned_by
+        draft.put(msgspec.structs.replace(copy, holders=left, abandoned_by=abandoned_by))
     else:
         draft.delete(Volume, copy.key)
-
-
-def _holder(service: Service, task: Task) -> Holder:
-    """Return the record that names a task's slot as a user of a volume. It has the service's name, so a redeployed stack finds
-    its data. A one-off command (`stackd run`) counts as a replica of the service whose settings it uses.
-    """
-    if service.one_off is not None:
-        return Holder(service=service.one_off.service, slot=service.one_off.slot)
-    return Holder(service=service.name, slot=task.slot)
 
 
 def _sorted(holders: set[Holder]) -> tuple[Holder, ...]:

@@ -1,4 +1,4 @@
-"""The volume or host directory behind a mount, by which environments are compared and services are placed."""
+"""The volume or host directory behind a mount, by which environments are compared."""
 
 from __future__ import annotations
 
@@ -8,10 +8,7 @@ from typing import NamedTuple
 
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.ownership import expand_volume_name
-from stackd.spec.stack import Mount, MountType, TaskSpec
-
-_SYSTEM_PATHS = ("/dev", "/etc/localtime", "/etc/timezone", "/lib", "/proc", "/run", "/sys", "/var/lib/docker", "/var/run")
-"""Paths that describe each host and hold no data of a service. Files often mount them without `:ro`."""
+from stackd.spec.stack import Mount, MountType
 
 
 class MountedData(NamedTuple):
@@ -25,16 +22,6 @@ class MountedData(NamedTuple):
     def group(self) -> str:
         """Return the key that groups mounts which may overlap: the name for a volume, and "/" for every host directory."""
         return self.name if self.is_volume else "/"
-
-
-def host_folders(spec: TaskSpec) -> list[Mount]:
-    """Return the bind mounts that may hold a service's own files on its node."""
-    return [
-        mount
-        for mount in spec.container.mounts
-        if mount.type is MountType.BIND and not mount.content and mount.source != "/" and not mount.source.endswith(".sock")
-        if not any(is_within(mount.source, path) for path in _SYSTEM_PATHS)
-    ]
 
 
 def data_of(mount: Mount, service: str) -> Iterator[MountedData]:

@@ -141,7 +141,9 @@ def buckets_of(row: Row) -> tuple[str, ...]:
         case Config():
             return f"configs:{row.stack}", f"config-name:{row.name.lower()}"
         case Volume():
-            return f"copies:{row.name}", f"volumes-on:{row.node_id}"
+            service, slot, _ = row.name.rsplit(".", 2) if row.target else ("", "", "")
+            anonymous = (f"anonymous:{service}", f"anonymous:{service}:{slot}") if service else ()
+            return f"copies:{row.name}", f"volumes-on:{row.node_id}", *anonymous
         case AttachedContainer():
             return (f"guests-on:{row.node_id}",)
         case Secret():
@@ -243,6 +245,10 @@ class View:
     def copies_of(self, volume: str) -> list[Volume]:
         """Return the copies of a named volume on all nodes, in no particular order."""
         return self._rows(Volume, f"copies:{volume}")
+
+    def anonymous_volumes(self, service: str, slot: int | None = None) -> list[Volume]:
+        """Return the kept anonymous volumes of all services that have had this name, or those of one slot."""
+        return self._rows(Volume, f"anonymous:{service}" if slot is None else f"anonymous:{service}:{slot}")
 
     def volumes_on(self, node: NodeId) -> list[Volume]:
         """Return the records of the named volumes that are stored on a node."""

@@ -17,13 +17,22 @@ from stackd.engine.state.data_identity import (
     Mismatch,
     find_mismatch,
 )
+from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import TASK_DATA_LEVEL, describe_data
 from stackd.engine.state.view import View
 
 
 def tracks_identity(view: View) -> bool:
     """Return True once all managers can store the identity of data."""
     return view.cluster is not None and view.cluster.feature_level >= DATA_IDENTITY_LEVEL
+
+
+def reports_data(view: View, node_id: NodeId) -> bool:
+    """Return True if a node reports the host folders and anonymous volumes of its tasks, and all managers can store that."""
+    status, level = view.node_statuses.get(node_id), view.cluster.feature_level if view.cluster is not None else 0
+    return status is not None and LEVEL_8_SPECS in status.description.features and level >= TASK_DATA_LEVEL
 
 
 def copy_on(view: View, name: str, node_id: NodeId) -> Volume:
@@ -57,7 +66,11 @@ def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -
     """Return a copy with a generation above `after` and those of all other copies. Its node replaces its mark."""
     marks = (mark for one in view.copies_of(copy.name) for mark in (identity_of(one), one.found and one.found.mark) if mark)
     generation = 1 + max((after, *(mark.generation for mark in marks)))
-    return replace(copy, identity=DataIdentity(lineage=lineage, generation=generation), confirmed=None, candidacy=None)
+    identity = DataIdentity(lineage=lineage, generation=generation)
+    target = max((one.target for one in view.copies_of(copy.name)), default="")
+    return replace(
+        copy, identity=identity, confirmed=None, candidacy=None, target=target, abandoned_by=None, started_empty=False
+    )
 
 
 def is_stale(copy: Volume) -> bool:
@@ -90,7 +103,7 @@ def is_disputed(copy: Volume) -> bool:
 def describe_dispute(copy: Volume) -> str:
     """Return the sentence that says why a copy is disputed."""
     reason = mismatch_of(copy) if copy.holders else "may be newer than the copy that the cluster has recorded"
-    return f"volume {copy.name} on {copy.hostname or copy.node_id} {reason}"
+    return f"{describe_data(copy)} on {copy.hostname or copy.node_id} {reason}"
 
 
 def find_dispute(view: View, name: str, node_id: NodeId) -> Volume | None:
@@ -104,6 +117,7 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     knows, and is left out.
     """
     copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name) if tracks_identity(view) else ()
+    copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
     return tuple(
         replace(expectation_of(copy), is_disputed=is_disputed(copy))
         for copy in copies

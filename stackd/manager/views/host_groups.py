@@ -11,7 +11,7 @@ from stackd.engine.schedule.host_groups import HostGroups, TieKind
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Task
-from stackd.engine.state.mounted_data import host_folders
+from stackd.engine.state.persistent_volumes import host_folders
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW

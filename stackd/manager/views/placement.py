@@ -13,10 +13,13 @@ from stackd.api.control.why import NodeVerdictView
 from stackd.base.formatting import format_binary_size
 from stackd.engine.schedule.filter_report import FilterReport, build_filter_report
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
+from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.state.constraints import matches, parsed, value_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.task_data import describe_data
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import node_argument
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.tasks import task_name
 from stackd.spec.constraints import Attribute
@@ -98,20 +101,10 @@ def change_for(view: View, service: Service, task: Task) -> str:
 
 def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterable[str]) -> Iterator[Reason]:
     affinity = comparison.home
-    if affinity is not None and info.id != affinity.copy.node_id:
-        name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
-        yield Reason(
-            f"the task's volume {name} is on {where}",
-            8,
-            change=f"start without the volume's data by running `stackd volume release {name}`",
-        )
-    elif affinity is not None and affinity.other is not None:
-        name, where = affinity.other.name, affinity.other.hostname or affinity.other.node_id
-        yield Reason(
-            f"the task's volume {name} is on {where}",
-            8,
-            change=f"start without that volume's data by running `stackd volume release {name}`",
-        )
+    if affinity is not None and (copy := affinity.copy if info.id != affinity.copy.node_id else affinity.other) is not None:
+        ways = ", or ".join(ways_to_leave(view, copy, node_argument(view, info.id)))
+        why = f"the task's {describe_data(copy)} is on {copy.hostname or copy.node_id}"
+        yield Reason(why, 8 if ways else _IMPOSSIBLE, change=ways)
     for code in codes:
         if code == "schedule.port_in_use":
             yield _port(view, comparison.demand, info)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from stackd.api.views import BackupView, VolumeView, rfc3339
 from stackd.base.time import SECOND
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.task_data import users_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     is_disputed,
@@ -15,7 +15,7 @@ from stackd.engine.state.volume_copies import (
 
 def volume_view(view: View, copy: Volume) -> VolumeView:
     status = view.node_statuses.get(copy.node_id)
-    users = [holder for holder in copy.holders if _mounts(view, holder.service, copy.name)]
+    users = users_of(view, copy)
     return VolumeView(
         name=copy.name,
         node=copy.hostname or copy.node_id,
@@ -36,13 +36,6 @@ def _state(copy: Volume, *, is_used: bool) -> str:
     if is_disputed(copy):
         return "disputed"
     return "current" if is_used else "orphaned" if copy.holders else str(copy.candidacy or "stale")
-
-
-def _mounts(view: View, name: str, volume: str) -> bool:
-    """Return True if the service `name` exists and mounts the volume. A volume also remembers services that no longer do."""
-    service = view.service_named(name)
-    row = view.specs.get(service.spec) if service is not None else None
-    return row is not None and volume in persistent_volumes(row.spec)
 
 
 def backup_view(copy: Volume | None, backup: VolumeBackup) -> BackupView:

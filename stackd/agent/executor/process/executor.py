@@ -14,6 +14,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
+from stackd.agent.executor.host_folders import FolderKind, find_folder
 from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, detect
 from stackd.agent.executor.process.controller import ProcessController
@@ -119,6 +120,9 @@ class ProcessVolumes:
             return [inspect_folder(name, self._host.volumes / name / "_data") for name in sorted({*names, *marked})]
 
         return await asyncio.to_thread(inspect)
+
+    async def find_folder(self, path: str) -> FolderKind:
+        return await find_folder(path)
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:
         await asyncio.to_thread(write_mark, volume_data(self._host.volumes, name), mark)

@@ -10,7 +10,7 @@ from stackd.base.ids import NetworkId, NodeId
 from stackd.engine.admit.inputs import Applied, AttachContainer, DetachContainer
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.allocate.ipam import AddressAllocator, AllocationError
-from stackd.engine.schedule.scheduler import ENCRYPTED, any_node_encrypts
+from stackd.engine.schedule.network_drivers import ENCRYPTED, any_node_encrypts
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import AttachedContainer, Network

@@ -61,6 +61,8 @@ class ContainerInfo:
     last_probe_at: Instant = Instant(0)
     command: tuple[str, ...] = ()
     """The program and its arguments, with the image's defaults and without stackd's wrapper."""
+    volumes: tuple[tuple[str, str], ...] = ()
+    """The target and the name of each volume."""
 
     @property
     def started(self) -> bool:
@@ -119,6 +121,7 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         resolver_file=_own_file(inspected, "ResolvConfPath"),
         json_log=_json_log(inspected),
         check=_health_check(config),
+        volumes=tuple(sorted((one["Destination"], one["Name"]) for one in inspected.get("Mounts") or () if one.get("Name"))),
         started_at=parse_timestamp(state["StartedAt"]) if "StartedAt" in state else Instant(0),
         last_probe_at=parse_timestamp(probes[-1]["End"]) if "End" in probes[-1] else Instant(0),
     )

@@ -1,0 +1,106 @@
+"""A task's data: whatever it would lose by moving to another node (design/068).
+
+Each kind is recorded as a `Volume`, and then follows the same rules. A named volume is known from the spec. A host folder or
+a kept anonymous volume is known once a node has reported it (`TaskStatus.data`).
+"""
+
+from __future__ import annotations
+
+import enum
+
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, persistent_volumes, writable_folders
+from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.view import View
+from stackd.spec.stack import MountType, TaskSpec, WhenLost
+from stackd.spec.stack.service import HostFolders
+
+TASK_DATA_LEVEL = 8
+"""Cluster feature level from which host folders and anonymous volumes are recorded."""
+
+
+class DataKind(enum.StrEnum):
+    VOLUME = "volume"
+    FOLDER = "host folder"
+    ANONYMOUS = "anonymous volume"
+
+
+def kind_of(copy: Volume) -> DataKind:
+    return DataKind.FOLDER if is_folder(copy.name) else DataKind.ANONYMOUS if copy.target else DataKind.VOLUME
+
+
+def describe_data(copy: Volume) -> str:
+    """Return a copy's kind and name for a message, such as "host folder /srv/db"."""
+    return f"{kind_of(copy)} {copy.name}" + (f" ({copy.target})" if copy.target else "")
+
+
+def holder_of(service: Service, task: Task) -> Holder:
+    """Return the record that names a task's slot as a user of data. It has the service's name, so a redeployed stack finds
+    its data. A one-off command (`stackd run`) counts as a replica of the service whose settings it uses.
+    """
+    if service.one_off is not None:
+        return Holder(service=service.one_off.service, slot=service.one_off.slot)
+    return Holder(service=service.name, slot=task.slot)
+
+
+def data_of_task(view: View, task: Task) -> tuple[str, ...]:
+    """Return the names of the data that a task mounts, or is about to mount."""
+    service, row = view.services.get(task.service_id), view.specs.get(task.spec)
+    return data_of_slot(view, service, row.spec, task.slot) if service is not None and row is not None else ()
+
+
+def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
+    """Return the names of all data that a replica mounts with `spec`."""
+    return (*persistent_volumes(spec), *_known_folders(view, spec, slot), *kept_volumes(view, service, spec, slot))
+
+
+def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
+    """Return the names of the data without which a replica must not start."""
+    if not slot or service.settings.when_lost is WhenLost.EMPTY:
+        return persistent_volumes(spec)
+    folders = (path for path in _known_folders(view, spec, slot) if _folders_pin(view, service, spec))
+    return (*persistent_volumes(spec), *folders, *kept_volumes(view, service, spec, slot))
+
+
+def is_pinned(view: View, task: Task) -> bool:
+    """Return True if a task has data without which it must not start on another node."""
+    service, row = view.services.get(task.service_id), view.specs.get(task.spec)
+    return service is not None and row is not None and bool(pinning_data(view, service, row.spec, task.slot))
+
+
+def users_of(view: View, copy: Volume, *, pinned: bool = False) -> list[Holder]:
+    """Return the holders of a copy whose services still mount it or, with `pinned`, can't go elsewhere without it."""
+    return [
+        holder
+        for holder in copy.holders
+        if (service := view.service_named(holder.service)) is not None and (row := view.specs.get(service.spec)) is not None
+        if copy.name in (pinning_data if pinned else data_of_slot)(view, service, row.spec, holder.slot)
+    ]
+
+
+def kept_volumes(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> tuple[str, ...]:
+    """Return the names of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
+    if not spec.lifecycle:
+        return ()
+    covered = {mount.target for mount in spec.container.mounts if mount.source or mount.type is not MountType.VOLUME}
+    names = {
+        copy.name
+        for copy in view.anonymous_volumes(service.name, slot)
+        if copy.target not in covered
+        if copy.name == kept_volume_name(service.id, service.name, int(copy.name.split(".")[-2]), copy.target)
+    }
+    return tuple(sorted(names))
+
+
+def _known_folders(view: View, spec: TaskSpec, slot: int) -> list[str]:
+    """Return the writable host folders that some node has on its own disk. Those of global services describe their hosts."""
+    return [path for path in writable_folders(spec) if view.copies_of(path)] if slot and spec.container.mounts else []
+
+
+def _folders_pin(view: View, service: Service, spec: TaskSpec) -> bool:
+    """Apply the dialect's default: under Swarm, people fail over between folders that they keep in step themselves."""
+    origin = service.one_off and view.service_named(service.one_off.service)
+    if origin and (row := view.specs.get(origin.spec)) is not None:
+        service, spec = origin, row.spec
+    chosen = service.settings.host_folders
+    return chosen is HostFolders.LOCAL if chosen else bool(spec.lifecycle)
