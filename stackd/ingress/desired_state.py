@@ -61,6 +61,7 @@ class AuthService(Record):
     port: int
     https: bool = False
     servers: tuple[RouteBackend, ...] = ()
+    waits: bool = False
 
 
 class IngressRoute(Record):
@@ -88,6 +89,8 @@ class IngressRoute(Record):
     """Replaces `path` and `match` in lookups. Only nodes with LEVEL_7_SPECS know it."""
     is_dashboard: bool = False
     """Sends the requests to the node's daemon. An older node sees a route without tasks, and answers 503."""
+    waits: bool = False
+    """Without `servers`, requests wait for the next task. An older node answers 503."""
 
     @property
     def name(self) -> str:

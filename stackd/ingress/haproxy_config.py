@@ -2,6 +2,8 @@
 
 The file never changes while HAProxy runs. Routes and their rules are map entries (`haproxy_tables`), tasks are servers in
 preallocated backends, and certificates are loaded over the runtime socket. `rules.lua` applies the rules.
+
+Requests without a task go to the frontend `wait`, over a Unix socket, and `waiting.lua` keeps them there.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
+from stackd.engine.state.routes import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.values import IngressSettings
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER
@@ -40,11 +43,12 @@ reads only what it can forward, so TCP limits the data in flight.
 REWRITE_BYTES = 8 * 1024
 """The part of HAProxy's buffer that is kept free for headers that the proxy adds."""
 
-MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
+MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TARGET_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
     "rules.map",
     "guards.map",
     "backends.map",
     "canaries.map",
+    "targets.map",
     "trusted.map",
     "routes.map",
     "secure.map",
@@ -54,8 +58,7 @@ MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TRUSTED_MAP, ROUTE_MAP, HTT
 
 CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
 
-SCRIPT = "rules.lua"
-SCRIPT_TEXT = Path(__file__).with_name(SCRIPT).read_text("utf-8")
+SCRIPTS = {name: Path(__file__).with_name(name).read_text("utf-8") for name in ("rules.lua", "waiting.lua")}
 
 SOCKET = "proxy.sock"
 CHROOT = "empty"
@@ -63,6 +66,16 @@ CHROOT = "empty"
 
 DASHBOARD_SOCKET = "dashboard.sock"
 """Name of the daemon's socket in that directory."""
+
+WAITING = "waiting"
+"""Name of the backend for routes whose requests wait, and of the backup server that gets a backend's requests when its last
+task has crashed. Both lead to WAITING_ADDRESS, which always belongs to the newest process.
+"""
+
+_WAITING_SOCKET = "wait.sock"
+WAITING_ADDRESS = f"unix@/{_WAITING_SOCKET}"
+
+_WITH_TICKET = "send-proxy-v2 proxy-v2-options unique-id"
 
 COUNTERS = "counters"
 """Name of the stick table that counts the responses of each route."""
@@ -117,7 +130,8 @@ global
   tune.h2.initial-window-size {window}
   setenv STACKD_PROXY_DIR {folder}
   setenv STACKD_PROXY_INSTANCE {instance}
-lua: lua-load {folder}/{script}
+lua: lua-load {folder}/rules.lua
+lua: lua-load {folder}/waiting.lua
 
 defaults common
   mode http
@@ -132,11 +146,20 @@ defaults common
   option redispatch 1
   retry-on conn-failure empty-response
 
+defaults abandonable from common
+  option abortonclose
+
+# Older versions notice a closed HTTP/1 connection only if the frontend has the option too. The backend decides what follows.
+.if version_atleast(2.9)
 frontend entry from common
+.else
+frontend entry from abandonable
+.endif
 {binds}
   option idle-close-on-response
   log fd@{log} len 8192 format raw local0 crit
   log-format '{log_format}'
+  unique-id-format {ticket}
   acl trusted var(txn.client) -m found
   acl secure var(txn.scheme) -m str https
   acl has_route var(txn.route) -m found
@@ -197,10 +220,34 @@ lua: http-response lua.response if {{ var(txn.edits) -m found }}
 
 frontend auth from common
   bind abns@auth-{instance}
+  unique-id-format {ticket}
+  http-request set-var(txn.start) date(0,ms)
+  http-request set-src ipv4(127.0.0.1) # the PROXY protocol carries a ticket only with addresses
+  http-request set-dst ipv4(127.0.0.1)
   http-request set-var(txn.route) req.hdr(x-stackd-backend)
   http-request del-header x-stackd-backend
   http-request set-var(txn.unused) path,map_str({folder}/{backend_map}),map_str({folder}/{rule_map}),\
-map_beg({folder}/{guard_map}),map_ip({folder}/{trusted}) if FALSE
+map_beg({folder}/{guard_map}),map_str({folder}/{target_map}),map_ip({folder}/{trusted}) if FALSE
+  use_backend %[var(txn.route),field(1,|)]
+
+backend {waiting} from abandonable
+  retry-on conn-failure
+  timeout server 24d
+  stick-table type string len 48 size 20k expire 1m store conn_cur
+  http-request track-sc1 unique-id
+  server {waiting} {waiting_address} {with_ticket}
+
+frontend wait from abandonable
+  bind unix@{folder}/{room}/{waiting_socket} uid {nobody} mode 600 accept-proxy
+  http-after-response set-header Connection close if !{{ status 101 }}
+  unique-id-format %[fc_pp_unique_id]
+  http-request disable-l7-retry if !{{ method GET HEAD OPTIONS }}
+lua: http-request lua.wait {waiting_limits}
+  http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
+  # Behind an unread body, the end of the connection can't be seen here.
+  http-request deny deny_status 503 if {{ unique-id,in_table({waiting}) }} {{ unique-id,table_conn_cur({waiting}) eq 0 }}
+  use_backend %[var(txn.route),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
+{{ var(txn.route),map_str({folder}/{canary_map}) -m found }}
   use_backend %[var(txn.route)]
 
 backend {counters} from common
@@ -271,6 +318,8 @@ def server_options(name: str) -> str:
     """Return the options of the HAProxy backend server `name`. The last letter of the name encodes the protocol that the task
     speaks.
     """
+    if name == WAITING:
+        return f"backup {_WITH_TICKET}"
     return f"{_CHECKS} {_POOL}{_PROTOCOLS.get(name[-1], '')}"
 
 
@@ -294,7 +343,13 @@ def render_config(
         folder=folder,
         instance=instance,
         socket=SOCKET,
-        script=SCRIPT,
+        waiting=WAITING,
+        waiting_socket=_WAITING_SOCKET,
+        waiting_address=WAITING_ADDRESS,
+        waiting_limits=f"{WAIT_SECONDS} {WAITING_PER_ROUTE} {WAITING_IN_ALL}",
+        ticket="%[var(txn.route),field(5,|),concat(|,txn.start),concat(|,txn.timeout)]",
+        with_ticket=_WITH_TICKET,
+        target_map=TARGET_MAP,
         mark=config_description(options) if folder else "",
         port="" if options.ports[1] == 443 else f":{options.ports[1]}",
         connections=MAX_CONNECTIONS,
@@ -363,5 +418,5 @@ def config_description(options: ProxyOptions) -> str:
     """Return the value of HAProxy's `description` setting: the ports and a hash of the configuration. A restarted daemon
     compares it to decide whether it can keep the running HAProxy.
     """
-    text = render_config("", options, Descriptors((0,), (1,), 2), {}) + SCRIPT_TEXT
+    text = render_config("", options, Descriptors((0,), (1,), 2), {}) + "".join(SCRIPTS.values())
     return f"stackd {options.ports[0]} {options.ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

@@ -21,7 +21,7 @@ from typing import Any
 
 from stackd.base.errors import StackdError
 from stackd.ingress import haproxy_config as config
-from stackd.ingress.access_log import open_access_log
+from stackd.ingress.access_log import open_access_log, rotate_access_log
 from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificate_file
 from stackd.ingress.haproxy_tables import Tables
 from stackd.ingress.linger import without_linger
@@ -33,6 +33,9 @@ START_TIMEOUT_SECONDS = 60.0
 STOP_TIMEOUT_SECONDS = 5.0
 
 BACKLOG = 4096
+
+MAX_LOG_BYTES = 1024 * 1024
+"""Size at which HAProxy's own messages are rotated. They are kept in memory, and each abandoned wait adds one."""
 
 _PATH = ":/usr/local/sbin:/usr/sbin:/sbin"
 _NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
@@ -115,13 +118,15 @@ def start_proxy(
     plain, secure = ([one.fileno() for one in listeners if one.getsockname()[1] == port] for port in options.ports)
     (folder / config.CHROOT).mkdir(mode=0o755, exist_ok=True)
     (folder / config.CHROOT).chmod(0o755)
-    (folder / config.SCRIPT).write_text(config.SCRIPT_TEXT)
+    for name, text in config.SCRIPTS.items():
+        (folder / name).write_text(text)
     with ExitStack() as stack:
         for path, content in _initial_files(folder, tables, certificates):
             stack.callback(path.unlink, missing_ok=True)
             path.touch(0o600)
             path.write_bytes(content)
-        requests, output = stack.enter_context(open_access_log(access_log)), stack.enter_context((folder / _LOG).open("wb"))
+        requests, output = stack.enter_context(open_access_log(access_log)), stack.enter_context((folder / _LOG).open("ab"))
+        output.truncate(0)
         descriptors = config.Descriptors(plain, secure, requests.fileno())
         path = folder / f"{_CONFIG}.new"
         path.write_text(config.render_config(str(folder), options, descriptors, tables.servers, instance=os.urandom(4).hex()))
@@ -166,6 +171,11 @@ def _await_start(child: subprocess.Popen[bytes], folder: Path) -> None:
     alerts = [line for line in (folder / _LOG).read_text(errors="replace").splitlines() if "[ALERT]" in line]
     reason = alerts[0].partition(" : ")[2] if alerts else f"it exited with code {child.returncode}"
     raise StackdError("entry.proxy.start", f"failed to start haproxy: {reason}")
+
+
+def rotate_logs(folder: Path, access_log: Path) -> None:
+    rotate_access_log(access_log)
+    rotate_access_log(folder / _LOG, MAX_LOG_BYTES)
 
 
 def stop_proxy(folder: Path) -> None:

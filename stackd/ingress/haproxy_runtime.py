@@ -88,6 +88,7 @@ class HaproxyRuntime:
         self._has_lua = has_lua
         self._tables = Tables()
         self._unused_since: dict[str, float] = {}
+        self._idle_since: dict[tuple[str, str], float] = {}
         self._folder = folder
         self._state = HaproxyState()
         self._pems: dict[str, bytes] = {}
@@ -181,8 +182,8 @@ class HaproxyRuntime:
         return meter.record_compared({one: parse_server_counters(self._send(f"show stat {one[0]} 4 -1")) for one in backends})
 
     def remove_drained(self) -> None:
-        """Delete the HAProxy backend servers that were draining and have finished their requests. Their idle connections are
-        closed at once.
+        """Delete the HAProxy backend servers that were draining and have finished their requests. Each stays for GRACE_SECONDS,
+        because a request between two attempts to connect still refers to its server, without being counted.
         """
         if not self._state.draining:
             return
@@ -191,7 +192,9 @@ class HaproxyRuntime:
             for row in (line.split(",") for line in self._send("show stat -1 4 -1").splitlines()[1:])
             if len(row) > 4 and row[4] not in ("", "0")
         }
-        for backend_id, name in list(self._state.draining - busy):
+        now = time.monotonic()
+        self._idle_since = {server: self._idle_since.get(server, now) for server in self._state.draining - busy}
+        for backend_id, name in [server for server, since in self._idle_since.items() if now - since >= GRACE_SECONDS]:
             response = self._send(f"set server {backend_id}/{name} state maint; del server {backend_id}/{name}")
             if "deleted" in response.lower() or "No such" in response:
                 self._state.draining.discard((backend_id, name))
@@ -206,10 +209,12 @@ class HaproxyRuntime:
                 continue
             if (backend_id, name) in self._state.draining:  # the server is draining, but is wanted again
                 yield f"set server {backend_id}/{name} state ready"
+                self._idle_since.pop((backend_id, name), None)
                 self._state.draining.discard((backend_id, name))
             else:
                 yield f"add server {backend_id}/{name} {_escape(address)} {config.server_options(name)}"
-                yield f"enable health {backend_id}/{name}"
+                if name != config.WAITING:
+                    yield f"enable health {backend_id}/{name}"
                 yield f"enable server {backend_id}/{name}"
             present.add(name)
 
@@ -442,5 +447,5 @@ def _parse_servers(text: str) -> Iterable[tuple[str, str, bool]]:
     for row in lines:
         if len(row) == len(head) and row[0].isdecimal():
             output = dict(zip(head, row, strict=True))
-            if output["be_name"][1:].isdecimal():  # skips the internal backends for tls-alpn-01
+            if output["be_name"][1:].isdecimal():  # skips the internal backends
                 yield output["be_name"], output["srv_name"], int(output["srv_admin_state"]) != 0

@@ -1,7 +1,8 @@
 """Translation of the desired routes into the contents of HAProxy's maps and backends. No I/O.
 
-A route's entry in the route map is `BACKEND|ID|PATH LENGTH|RULE SET|MODE`. The mode tells the configuration how much work a
-request needs, so that a host name without rules never runs Lua:
+A route's entry in the route map is `BACKEND|ID|PATH LENGTH|RULE SET|TARGET|MODE`. A request that waits finds its backend
+again by the target, since the next task may have another port. The mode tells the configuration how much work a request needs,
+so that a host name without rules never runs Lua:
 
     -   none
     r   the route has rules
@@ -83,6 +84,8 @@ def plan_tables(
     """
     tables = Tables()
     _assign_backends(tables, wanted.sites, backends, busy)
+    if has_lua:
+        _add_targets(tables, wanted.sites)
     rule_sets = {site.key: _rule_set(tables, site, has_lua=has_lua) for site in wanted.sites}
     by_host: defaultdict[str, list[IngressRoute]] = defaultdict(list)
     for site in wanted.sites:
@@ -99,7 +102,7 @@ def plan_tables(
         is_usual = all(_USUAL_PATH.fullmatch(_path_of(one)) for one in reachable)
         _add_routes(tables, sites, rule_sets, ("o" if is_usual else "a") if is_guarded else "")
         if is_guarded:  # a path that matches no route as it is written may match one once it is normalized
-            tables.maps[config.ROUTE_MAP].setdefault(f"{host}/", f"{_NO_ROUTE}||0||a")
+            tables.maps[config.ROUTE_MAP].setdefault(f"{host}/", f"{_NO_ROUTE}||0|||a")
     secure = {site.host: "1" for site in wanted.sites if site.secure and site.host in certified}
     tables.maps[config.HTTPS_MAP] = secure | {config.READY: config.LOGGING if wanted.settings.access_log else "1"}
     answers = (one for one in wanted.answers if not one.host and is_word(one.token) and is_word(one.answer))
@@ -133,6 +136,21 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
             tables.servers[second] = servers
 
 
+def _add_targets(tables: Tables, sites: Sequence[IngressRoute]) -> None:
+    """Let requests wait wherever there is a task, which may crash, or one is expected. An entry is WAITING, or the backend with
+    a digest of its tasks.
+    """
+    for target in (one for site in sites if not site.is_dashboard for one in _targets(site)):
+        if (target.servers or target.waits) and (backend := _backend(tables, target)):
+            tasks = _digest(" ".join(one.task for one in target.servers))
+            tables.maps[config.TARGET_MAP][_target_key(target)] = f"{backend}|{tasks}" if target.servers else config.WAITING
+            tables.servers[backend][config.WAITING] = config.WAITING_ADDRESS
+
+
+def _target_key(target: IngressRoute | AuthService) -> str:
+    return _digest(f"{target.service} {target.key}") if isinstance(target, IngressRoute) else _destination(target).key
+
+
 def _targets(site: IngressRoute) -> Iterable[IngressRoute | AuthService]:
     if site.port and not site.status:
         yield site
@@ -145,7 +163,7 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
     route has no rules for the Lua script to apply.
     """
     lacks_backend = not all(_backend(tables, target) for target in _targets(site))
-    auth_backend = _backend(tables, site.auth) if site.auth is not None else ""
+    auth_backend = f"{_backend(tables, site.auth)}||||{_target_key(site.auth)}" if site.auth is not None else ""
     text = encode_rules(site.rules, auth_backend) if site.rules is not None else ""
     if lacks_backend:
         failure = f"too many services have HTTP routes (the limit is {config.BACKENDS})"
@@ -173,7 +191,10 @@ def _add_routes(tables: Tables, sites: Sequence[IngressRoute], rule_sets: Mappin
     def entry_of(site: IngressRoute, rule_set: str) -> str:
         tables.route_names[route_id := _digest(site.name)] = site.name
         mode = f"{guard}{'r' if rule_set else ''}" or "-"
-        return f"{_backend(tables, site) or _NO_ROUTE}|{route_id}|{len(_path_of(site))}|{rule_set}|{mode}"
+        target = _target_key(site)
+        waits = tables.maps[config.TARGET_MAP].get(target) == config.WAITING
+        backend = config.WAITING if waits else _backend(tables, site) or _NO_ROUTE
+        return f"{backend}|{route_id}|{len(_path_of(site))}|{rule_set}|{target}|{mode}"
 
     detours: defaultdict[str, list[str]] = defaultdict(list)
     for site in sorted(sites, key=lambda site: -site.cell.step if site.cell else 0):

@@ -22,10 +22,17 @@ from typing import Any, Protocol
 from stackd.base.errors import StackdError
 from stackd.base.latency import LatencyWindow
 from stackd.engine.state.values import Attachment
-from stackd.ingress.access_log import rotate_access_log
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
 from stackd.ingress.haproxy_config import CHROOT, ProxyOptions, config_description
-from stackd.ingress.haproxy_process import find_haproxy, listen, listeners_of, start_proxy, stop_proxy, supports_lua
+from stackd.ingress.haproxy_process import (
+    find_haproxy,
+    listen,
+    listeners_of,
+    rotate_logs,
+    start_proxy,
+    stop_proxy,
+    supports_lua,
+)
 from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificates_in
 from stackd.ingress.haproxy_tables import plan_tables
 from stackd.ingress.passwords import PasswordVerifier
@@ -224,7 +231,7 @@ class IngressReconciler:
             self._on_canary_traffic()
         if is_check:
             self._runtime.measure(self.traffic)
-            rotate_access_log(self._access_log)
+            rotate_logs(self._folder, self._access_log)
         if not has_changed:
             self._runtime.remove_drained()
         if desired.settings.trusted_proxies and not self._has_lua:

@@ -26,8 +26,8 @@ def encode_detour(entry: str, clients: tuple[str, ...]) -> str:
 
 
 def encode_rules(rules: Rules, auth_backend: str) -> str:
-    """Encode an HTTP route's rules as text for HAProxy's Lua script. `auth_backend` is the HAProxy backend of the route's
-    authentication service.
+    """Encode an HTTP route's rules as text for HAProxy's Lua script. `auth_backend` leads to the route's authentication
+    service, in the form of an entry of the route map.
     """
     rows = (*_access(rules, auth_backend), *_changes(rules))
     return ",".join(":".join(quote(str(part), safe="/") for part in row) for row in rows)

@@ -1,6 +1,6 @@
 """The route table for the nodes that run the HTTP ingress proxy. It maps host names and paths to backend tasks. No I/O.
 
-A task is a backend while it takes traffic (`networks.endpoints.takes_traffic`). Deployments may not take a host name
+A task is a backend while it takes traffic (`engine.state.traffic`). Deployments may not take a host name
 and path from the service that claimed it first (`engine.admit.policy.isolation`). If two services have it nevertheless, the
 older one wins.
 """
@@ -21,6 +21,7 @@ from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, No
 from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
+from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
@@ -45,8 +46,9 @@ from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
-from stackd.manager.networks.endpoints import host_of, is_down, takes_traffic
+from stackd.manager.networks.endpoints import host_of, is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
+from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.spec.routing.router import Router, Unsupported
 
 log = logging.getLogger(__name__)
@@ -94,6 +96,7 @@ class RouteTable:
         self._activity = activity or IngressActivity()
         self._activity.clear()
         self._proxy_endpoints = ProxyEndpoints(view)
+        self._waiting = WaitingServices(view, self._faults)
         self._nodes = {status.id: _reachability(status) for status in view.node_statuses.values()}
         self._settings = _settings(view.cluster)
         self._dashboard = dashboard_host(view)
@@ -181,7 +184,7 @@ class RouteTable:
             changed |= self._update_services(services)
         for task_id in tasks:
             changed |= self._update_task(task_id)
-        return changed
+        return changed | {key for id in self._waiting.notice(changes) for key in self._keys_of.get(id, ())}
 
     def _without_port(self, tasks: Iterable[TaskId]) -> set[ServiceId]:
         """Return the services of these tasks that have a route without a port. That port may then come from the ports that a
@@ -261,11 +264,13 @@ class RouteTable:
         site, source = entry
         auth = site.auth
         if auth is not None and source.auth is not None:
-            auth = msgspec.structs.replace(auth, servers=self._servers(source.auth.service.id, node_id))
+            id = source.auth.service.id
+            auth = msgspec.structs.replace(auth, servers=self._servers(id, node_id), waits=id in self._waiting.ids)
         servers = self._servers(source.service.id, node_id) if site.port else ()
         if servers and (service := self._view.services.get(source.service.id)) is not None:
             servers = tuple(map(TaskListeners(self._view, service, source.router, site.port).complete, servers))
-        return msgspec.structs.replace(site, servers=servers, auth=auth)
+        waits = bool(site.port) and source.service.id in self._waiting.ids
+        return msgspec.structs.replace(site, servers=servers, auth=auth, waits=waits)
 
     def _route_for_older_node(self, key: str, node_id: NodeId) -> IngressRoute:
         host, slash, path = key.partition("/")

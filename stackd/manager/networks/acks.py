@@ -2,7 +2,7 @@
 
 A task stops without losing a request if events happen in this order:
 
-- A Raft log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
+- A Raft log entry marks the task for shutdown, while other tasks of its service can take its clients, or they wait.
 - Every node that routes to other nodes applies the change in its kernel and acknowledges it.
 - The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
 
@@ -17,11 +17,11 @@ from collections.abc import Iterable
 from itertools import islice
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
+from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.manager.networks.endpoints import is_running
 
 
 class NodeAcks:
@@ -140,6 +140,7 @@ class AckTracker:
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
     """Return those of the `stopping` tasks whose connections are worth draining: they have a network or a published port, and
     another running task of their service, or another service that now serves the same host name, can take over the clients.
+    So can a successor that they wait for.
     """
     has_replacement: dict[ServiceId, bool] = {}
     found = []
@@ -148,9 +149,7 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
         if not task.attachments and (row is None or not row.spec.ports):
             continue
         if task.service_id not in has_replacement:
-            has_replacement[task.service_id] = _had_routes(view, task.service_id) or any(
-                _keeps_running(view, other) for other in view.each_task_of_service(task.service_id)
-            )
+            has_replacement[task.service_id] = _has_replacement(view, task.service_id)
         if has_replacement[task.service_id]:
             found.append(task.id)
     return found
@@ -158,12 +157,14 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
 
 def is_stopping(view: View, task: Task) -> bool:
     """Return True if the task is running but its desired state is to stop."""
-    return task.desired > TaskState.COMPLETE and is_running(view, task.id)
+    return task.desired > TaskState.COMPLETE and view.status_of(task.id).is_ready
 
 
-def _had_routes(view: View, service_id: ServiceId) -> bool:
+def _has_replacement(view: View, service_id: ServiceId) -> bool:
+    if any(_keeps_running(view, other) for other in view.each_task_of_service(service_id)):
+        return True
     service = view.services.get(service_id)
-    return service is not None and service.removing and bool(routes_of(view, service))
+    return service is not None and (bool(routes_of(view, service)) if service.removing else requests_wait(view, service))
 
 
 def _keeps_running(view: View, task: Task) -> bool:

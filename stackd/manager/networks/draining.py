@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.latency import LatencyWindow
+from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -84,8 +85,11 @@ class ConnectionDrainer:
     def hold(self, tasks: Iterable[Task], index: int) -> None:
         """Delay the shutdown of the tasks that the Raft log entry `index` stops, until no node sends them new connections."""
         stopping = [task for task in tasks if is_stopping(self._view, task)]
-        if not stopping or not (self._tracker.has_several_nodes() or self._has_ingress_node()):
-            return
+        if stopping and not (self._tracker.has_several_nodes() or self._has_ingress_node()):
+            # A lone node drains its tasks itself, but must not close a port before its clients wait.
+            services = filter(None, map(self._view.services.get, {task.service_id for task in stopping}))
+            waiting = {service.id for service in services if requests_wait(self._view, service)}
+            stopping = [task for task in stopping if task.service_id in waiting]
         held = [task for task in served_by_others(self._view, stopping) if task not in self._held]
         if not held or self.settled() >= index:
             return
