@@ -61,6 +61,8 @@ class NetworkService(Record):
     left: tuple[TaskId, ...] = ()
     limited_users: tuple[str, ...] = ()
     is_preview: bool = False
+    waits: bool = False
+    """New TCP connections to the virtual IPs wait for the next task."""
 
     @property
     def identity(self) -> object:

@@ -19,8 +19,9 @@ from stackd.engine.state.model import AttachedContainer, Task
 from stackd.engine.state.network_keys import active_key, pending_key
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.task_state import Stranded, TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.template_values import TaskIdentity, template_values
+from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
@@ -274,15 +275,6 @@ def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedC
 def is_running(view: View, id: TaskId) -> bool:
     container = view.guests.get(id)
     return container.runs if container is not None else view.status_of(id).is_ready
-
-
-def takes_traffic(view: View, task: Task | AttachedContainer) -> bool:
-    """Return True if virtual IPs, published ports and routes send new connections to a task: it runs and isn't being stopped,
-    and its node is not down. A task on a silent node qualifies as long as its service has no other.
-    """
-    if isinstance(task, Task) and task.desired > TaskState.COMPLETE:
-        return task.stranded is Stranded.SERVING
-    return is_running(view, task.id) and not is_down(view.node_statuses.get(task.node_id))
 
 
 def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, NetworkMember]:

@@ -34,6 +34,7 @@ from stackd.manager.networks.endpoints import (
     memberships,
 )
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE, PROXY_SERVICE_ID, proxy_memberships, proxy_task_id
+from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.net.desired_state import (
     DesiredNetwork,
     DesiredNetworks,
@@ -58,6 +59,7 @@ class NetworkDirectory:
         self._view = view
         self._faults = faults or FaultLog(strict=True)
         self.endpoints = ClusterEndpoints(view, self._faults)
+        self._waiting = WaitingServices(view, self._faults)
         self._networks: dict[NetworkId, DesiredNetwork] = {}
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
         self._networks_by_service: dict[ServiceId, frozenset[NetworkId]] = {}
@@ -83,7 +85,7 @@ class NetworkDirectory:
             changed.setdefault(network, set()).add(part)
             if part[0] == PROXY_SERVICE_ID:
                 self._update_proxy_service(network)
-        services: dict[ServiceId, None] = {}
+        services = dict.fromkeys(sorted(self._waiting.notice(changes)))
         for row in changes.puts:
             match row:
                 case Network() | NetworkStatus():
@@ -186,6 +188,7 @@ class NetworkDirectory:
                     v6=v6,
                     limited_users=limited_deployers(self._view, service.stack),
                     is_preview=is_preview(self._view, service.stack),
+                    waits=id in self._waiting.ids,
                 ),
             )
 

@@ -13,10 +13,12 @@ from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
+from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
-from stackd.manager.networks.endpoints import data_path_address_of, is_down, takes_traffic
+from stackd.manager.networks.endpoints import data_path_address_of, is_down
 from stackd.manager.networks.senders import VxlanSenders
+from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
 
@@ -25,6 +27,9 @@ PortKey = tuple[str, int]
 
 ALL: PortKey = ("", 0)
 """Marker meaning that all ports changed, because a node joined or left the mesh."""
+
+WAITING: PortKey = ("waiting", 0)
+"""Marker meaning that other ports have waiting clients now. Every message lists them all."""
 
 _ANY_ADDRESS = ("", "0.0.0.0")
 
@@ -44,6 +49,8 @@ class MeshPorts:
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
         self._services: dict[PortKey, str] = {}
         self._senders = VxlanSenders()
+        self._waiting = WaitingServices(view, self._faults)
+        self._waiting_ports = self._find_waiting_ports()
         for status in view.node_statuses.values():
             self._update_node(status.id)
 
@@ -68,13 +75,20 @@ class MeshPorts:
                 changed |= self._update_node(NodeId(key))
         for task_id in tasks:
             changed |= self._update_task(task_id)
+        if self._waiting.notice(changes) or any(isinstance(row, Endpoint) for row in changes.puts):
+            before, self._waiting_ports = self._waiting_ports, self._find_waiting_ports()
+            changed |= {WAITING} if before != self._waiting_ports else set()
         return changed
+
+    def _find_waiting_ports(self) -> tuple[int, ...]:
+        ports = (port for one in filter(None, map(self._view.endpoints.get, self._waiting.ids)) for port in one.ports)
+        return tuple(sorted({port.published for port in ports if port.protocol == "tcp" and port.published}))
 
     def message(self, node_id: NodeId, ports: Iterable[PortKey] = (ALL,)) -> NodeMeshPorts:
         """Return the routing mesh update for a node: which hosts serve each of the published `ports` (by default all), and with
         how many tasks.
         """
-        wanted = set(ports)
+        wanted = set(ports) - {WAITING}
         complete = ALL in wanted
         return NodeMeshPorts(
             here=self._hosts.get(node_id, ""),
@@ -82,6 +96,7 @@ class MeshPorts:
             complete=complete,
             senders=self._senders.addresses if complete else (),
             entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
+            waiting=self._waiting_ports,
         )
 
     def _mesh_port(self, port_key: PortKey) -> MeshPort:

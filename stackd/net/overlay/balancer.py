@@ -37,6 +37,7 @@ class LoadBalancer:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._backends: Mapping[NetworkId, VipBackends] = {}
+        self._waiting: Mapping[NetworkId, frozenset[str]] = {}
         self._clients: dict[str, _Client] = {}
 
     def close(self) -> None:
@@ -66,15 +67,18 @@ class LoadBalancer:
                 client.rules.clear()
             client.rules.close()
 
-    def set_backends(self, backends: Mapping[NetworkId, VipBackends]) -> None:
-        """Set the backends of all virtual IPs. When this returns, new connections of all tasks go only to these backends.
+    def set_backends(self, backends: Mapping[NetworkId, VipBackends], waiting: Mapping[NetworkId, frozenset[str]]) -> None:
+        """Set the backends of all virtual IPs. When this returns, new connections of all tasks go only to these backends. Those
+        to the `waiting` addresses aren't refused.
 
         Errors are logged, and `repair` retries.
         """
         with self._lock:
             before, self._backends = self._backends, backends
+            waited, self._waiting = self._waiting, waiting
             for network in before.keys() | backends.keys():
-                self._apply_change(network, before.get(network, {}), backends.get(network, {}))
+                is_urgent = waited.get(network) != waiting.get(network)
+                self._apply_change(network, before.get(network, {}), backends.get(network, {}), is_urgent=is_urgent)
 
     def set_isolation(self, chains: Mapping[str, str]) -> None:
         """Replace the firewall rules that isolate these tasks from others on the node-local bridge.
@@ -108,11 +112,11 @@ class LoadBalancer:
             client.rules.delete_stale_flows()
             return was_changed
 
-    def _apply_change(self, network: NetworkId, before: VipBackends, after: VipBackends) -> None:
-        if before is after or before == after:
+    def _apply_change(self, network: NetworkId, before: VipBackends, after: VipBackends, *, is_urgent: bool) -> None:
+        if not is_urgent and (before is after or before == after):
             return
         names = [name for name, client in self._clients.items() if network in client.networks]
-        if len(names) <= EAGER_TASKS or not _only_adds_backends(before, after):
+        if is_urgent or len(names) <= EAGER_TASKS or not _only_adds_backends(before, after):
             for name in names:
                 self._update(name)
 
@@ -127,7 +131,8 @@ class LoadBalancer:
         backends: dict[str, tuple[str, ...]] = {}
         for network in client.networks:
             backends.update(self._backends.get(network, {}))
-        return Ruleset(backends, client.isolation_chain)
+        waiting = frozenset(address for network in client.networks for address in self._waiting.get(network, ()))
+        return Ruleset(backends, client.isolation_chain, waiting)
 
 
 def _only_adds_backends(before: VipBackends, after: VipBackends) -> bool:

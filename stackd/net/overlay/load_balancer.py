@@ -2,7 +2,7 @@
 
 The client's own namespace picks the backend, so packets take no extra hop and the server sees the client's address. Each
 virtual IP has its own chain, found through a map, so the cost of changing a service depends only on its number of tasks.
-Existing connections keep their backend. A virtual IP without backends rejects connections at once.
+Existing connections keep their backend. A virtual IP without backends rejects connections, but see `kernel.refusals`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,11 @@ TABLE = "inet stackd"
 def vip_backends(network: DesiredNetwork) -> VipBackends:
     """Return the backend addresses of each virtual IP on a network."""
     return {address: tasks for service in network.services for address, tasks in service_backends(service).items()}
+
+
+def waiting_vips(network: DesiredNetwork) -> frozenset[str]:
+    """Return the virtual IPs of a network whose clients wait for the next task."""
+    return frozenset(address for one in network.services if one.waits for address in (one.v4, one.v6) if address)
 
 
 def service_backends(service: NetworkService) -> VipBackends:

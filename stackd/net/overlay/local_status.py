@@ -10,7 +10,7 @@ import msgspec
 
 from stackd.base.ids import NetworkId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkMember, NetworkService
-from stackd.net.overlay.load_balancer import VipBackends, service_backends
+from stackd.net.overlay.load_balancer import VipBackends, service_backends, waiting_vips
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +49,7 @@ class EffectiveNetworks:
     def __init__(self) -> None:
         self.networks: DesiredNetworks = {}
         self.backends: Mapping[NetworkId, VipBackends] = {}
+        self.waiting: Mapping[NetworkId, frozenset[str]] = {}
         self._local: dict[TaskId, LocalTaskStatus] = {}
         self._changed_tasks: set[TaskId] = set()
         self._services: dict[NetworkId, dict[ServiceId, _Corrected]] = {}
@@ -72,6 +73,7 @@ class EffectiveNetworks:
         if networks == self.networks:
             return False
         self.networks = networks
+        self.waiting = {id: waiting_vips(network) for id, network in networks.items()}
         self.backends = {
             id: {address: tasks for one in services.values() for address, tasks in one.backends.items()}
             for id, services in self._services.items()

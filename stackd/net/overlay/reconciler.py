@@ -555,7 +555,7 @@ class OverlayReconciler:
         """Pass changes of the services and of the local tasks' health on to DNS and load balancing."""
         if self._effective.refresh(self._desired):
             self._on_change(self._effective.networks)
-            self._balancer.set_backends(self._effective.backends)
+            self._balancer.set_backends(self._effective.backends, self._effective.waiting)
 
     def _load_rules(self, member: OverlayMember, allowed: _AllowedPeers) -> None:
         """Load a task's load balancer rules and isolation filter. Raises OSError or NftFailed."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stackd.net.dns import sockets
-from stackd.net.kernel import namespaces
+from stackd.net.kernel import namespaces, refusals
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay import load_balancer
@@ -25,10 +25,12 @@ class Ruleset:
     """The content of the nftables rules in a task's network namespace.
 
     - `isolation_chain`: an optional chain that blocks traffic from other tasks on the node-local bridge.
+    - `waiting`: the virtual IPs whose new TCP connections wait for a task.
     """
 
     backends: VipBackends = field(default_factory=dict)
     isolation_chain: str = ""
+    waiting: frozenset[str] = frozenset()
 
 
 class TaskRules:
@@ -99,7 +101,7 @@ class TaskRules:
         """
         table = "".join(_deletion(one) for one in (load_balancer.TABLE, _HOLD_TABLE) if self._watcher.has_table(one))
         table += load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
-        self._run(table)
+        self._run(table + refusals.render_vip_update(load_balancer.TABLE, frozenset(), wanted.waiting))
 
     def _change(self, before: Ruleset, wanted: Ruleset) -> bool:
         """Apply an incremental change to the task's rules. Return False if they need a full reload, because the change adds or
@@ -107,9 +109,9 @@ class TaskRules:
         """
         if not wanted.backends or _parts(before) != _parts(wanted):
             return False
-        others = ""
+        others = refusals.render_vip_update(load_balancer.TABLE, before.waiting, wanted.waiting)
         if wanted.isolation_chain != before.isolation_chain:
-            others = load_balancer.render_isolation_update(wanted.isolation_chain)
+            others += load_balancer.render_isolation_update(wanted.isolation_chain)
         try:
             if not others and (batch := encode_backend_update(before.backends, wanted.backends)):
                 self._watcher.load(batch)

@@ -48,6 +48,8 @@ class NodeMeshPorts(Record, tag="node-entrances"):
     complete: bool
     entrances: tuple[MeshPort, ...] = ()
     senders: tuple[str, ...] = ()
+    waiting: tuple[int, ...] = ()
+    """All published TCP ports whose new connections wait for the next task."""
 
 
 NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)

@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from stackd.net.firewall.reconciler import sync_firewall
+from stackd.net.kernel import refusals
 from stackd.net.kernel.conntrack import UdpFlow, forget_flows, keep_half_closed_connections
 from stackd.net.kernel.filter_table import NO_FILTER, FilterTable
 from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
@@ -69,6 +70,7 @@ class RoutingMeshReconciler:
         self._check_device_at = time.monotonic() + CHECK_INTERVAL_SECONDS
         self._forwarding = Forwarding()
         self._members = FilterTable(members.TABLE)
+        self._waiting = FilterTable(refusals.PORTS_TABLE)
         self._watcher = RulesetWatcher()
         self._nft: Nft | None = None
         self._has_zones = True
@@ -140,18 +142,33 @@ class RoutingMeshReconciler:
         self._routes.close()
         self._forwarding.close()
         self._members.close()
+        self._waiting.close()
 
     def remove(self) -> None:
         """Stop the reconciler and remove the mesh's device, routes and rules."""
         self._thread.close()
         self._clear()
         self._members.load(NO_FILTER)
+        self._waiting.load(NO_FILTER)
 
     def _reconcile(self, is_requested: bool) -> None:
+        before = self.desired.waiting
         for message in self._thread.drain():
             self.desired = merge_mesh_update(self.desired, message)
-        if self.desired == NO_MESH:
-            return
+        if is_requested:  # a port's clients wait from before it loses its last host until after it has the next
+            self._let_wait({*before, *self.desired.waiting})
+        if self.desired != NO_MESH:
+            self._forward(is_requested)
+        if is_requested:
+            self._let_wait(self.desired.waiting)
+
+    def _let_wait(self, ports: Collection[int]) -> None:
+        try:
+            self._waiting.load(refusals.port_filter(ports))
+        except (OSError, NftFailed) as error:
+            log.warning("failed to change the published ports whose clients wait for a task: error=%s", error)
+
+    def _forward(self, is_requested: bool) -> None:
         try:
             try:
                 self._filter_senders()
