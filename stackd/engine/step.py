@@ -35,6 +35,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
+from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
 from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
 from stackd.engine.outcome.revision_results import finish_revisions
@@ -126,6 +127,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("placements", partial(follow_placements, draft))
     run_stage("stranded", partial(review_stranded, draft, dirty))
     run_stage("silent peers", partial(review_release_waits, draft))
+    run_stage("served ports", partial(inherit_served_ports, draft))
     run_stage("early checks", partial(grant_early_checks, draft))
     run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:

@@ -13,7 +13,16 @@ import dataclasses
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
-from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, OnChecking, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.base import (
+    AdoptedTask,
+    Controller,
+    ExitStatus,
+    OnChecking,
+    TaskContext,
+    TaskExitedError,
+    TaskHandle,
+    UntilListening,
+)
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.pushed_images import PushedImages
@@ -28,12 +37,13 @@ from stackd.engine.state.data_identity import (
     FoundCopy,
 )
 from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FakeVolume, FencedSlot
 from stackd.spec.stack import ContainerSpec
+from stackd.util.retry import first_of
 
 _GONE = ExitStatus(code=137, error="the container no longer exists")
 
@@ -84,11 +94,19 @@ class FakeController:
     def bound_port(self, pid: int, port: int) -> int | None:
         return None
 
-    def listeners(self, pid: int) -> None:
-        """Return None, because simulated tasks have no sockets."""
+    def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
+        container = self._host.containers.get(self._context.id)
+        if container is None or not container.running or self._behaviour.sockets is None:
+            return None
+        return self._behaviour.sockets if asyncio.get_running_loop().time() >= container.listens_at else ()
 
     async def start(
-        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+        self,
+        on_oom_kills: Callable[[int], None] | None = None,
+        *,
+        early: bool = False,
+        on_checking: OnChecking | None = None,
+        until_listening: UntilListening | None = None,
     ) -> TaskHandle:
         container = self._container()
         if not (container.running or self._is_started):
@@ -100,8 +118,13 @@ class FakeController:
             self._host.start(container, self._behaviour)
             container.lines.append((self._clock.now(), b"started"))
         self._is_started = True
-        if on_checking is not None and (check := resolve_health_check(self._context.spec.container.healthcheck)) is not None:
+        check = resolve_health_check(self._context.spec.container.healthcheck)
+        if on_checking is not None and check is not None:
             on_checking(check.first_interval_ns)
+        if until_listening is not None and check is None:
+            await first_of(until_listening(_handle(container)), container.ended.wait())
+            if not container.running:
+                raise TaskExitedError(_exit(container) or _GONE)
         lag = self._behaviour.regular_check_seconds
         await self._wait_healthy(container, container.healthy_at + (0.0 if early else lag))
         return dataclasses.replace(_handle(container), is_early=early and lag > 0)

@@ -32,6 +32,7 @@ from stackd.engine.state.data_identity import (
     DataIdentity,
     ExpectedCopy,
 )
+from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import Resources
@@ -56,6 +57,9 @@ class ImageBehaviour:
     exits_after: float | None = None
     regular_check_seconds: float = 0.0
     """Time from being healthy until a regular check notices it, as on Docker."""
+    sockets: tuple[ListeningSocket, ...] | None = None
+    """The sockets that the program opens after `listen_seconds`, or None if its node can't see them."""
+    listen_seconds: float = 0.0
 
 
 def behaviour_of(image: str) -> ImageBehaviour:
@@ -100,6 +104,7 @@ class Container:
     paused: bool = False
     exit_code: int | None = None
     healthy_at: float = 0.0
+    listens_at: float = 0.0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     lines: list[tuple[Instant, bytes]] = field(default_factory=list)
 
@@ -271,6 +276,7 @@ class FakeHost:
         container.pid, container.running, container.exit_code = self._pids, True, None
         container.ended.clear()
         container.healthy_at = loop.time() + (behaviour.start_seconds or 0.0)
+        container.listens_at = loop.time() + behaviour.listen_seconds
         if behaviour.exits_after is not None:
             loop.call_later(behaviour.exits_after, self._exit, container, container.pid, behaviour.exit_code)
         for watcher in self.watchers:

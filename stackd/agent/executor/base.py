@@ -8,7 +8,7 @@ Engine are passed on unchanged.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -119,6 +119,9 @@ class AdoptedTask:
 OnChecking = Callable[[Duration], None]
 """Called when a task's program has started and has a health check to pass, with the interval of its first regular checks."""
 
+UntilListening = Callable[[TaskHandle], Coroutine[None, None, bool]]
+"""Awaited in place of a health check, before a task gets traffic. It is cancelled if the task's program exits."""
+
 
 class Controller(Protocol):
     """The interface through which the agent prepares, starts, stops and removes one task's container or process."""
@@ -140,7 +143,12 @@ class Controller(Protocol):
         ...
 
     async def start(
-        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+        self,
+        on_oom_kills: Callable[[int], None] | None = None,
+        *,
+        early: bool = False,
+        on_checking: OnChecking | None = None,
+        until_listening: UntilListening | None = None,
     ) -> TaskHandle:
         """Start the task, and return when it is running and has passed its health check, if it has one. `on_oom_kills` is as
         for `wait`.

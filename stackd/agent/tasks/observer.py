@@ -19,7 +19,8 @@ from stackd.agent.tasks.log_excerpt import LINES_SEARCHED, failure_excerpt
 from stackd.base.errors import TaskFault
 from stackd.base.formatting import without_numbers
 from stackd.base.time import Instant
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.listening import describe_missing
+from stackd.engine.state.status import ListeningSocket, TaskStatus
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +81,13 @@ class TaskObserver:
             return nullcontext()
         return self._polling(self._look_at_sockets, SOCKET_POLL_SECONDS, POLL_GROWTH)
 
+    def report_missing_ports(self, pid: int, sockets: tuple[ListeningSocket, ...], missing: tuple[int, ...]) -> None:
+        """Report where a starting task listens, and where it doesn't yet. Routes follow `missing`, so it needs no budget."""
+        status = self._task.status
+        if missing != status.missing_ports or (sockets != status.listeners and self._may_report(is_new=True)):
+            message = describe_missing(sockets, missing)
+            self._report(replace(status, pid=pid, listeners=sockets, missing_ports=missing, message=message))
+
     async def last_lines(self) -> tuple[str, ...]:
         """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""
         lines: deque[str] = deque(maxlen=LINES_SEARCHED)
@@ -110,6 +118,9 @@ class TaskObserver:
             polling.cancel()
 
     async def _look_at_startup(self) -> None:
+        if self._task.status.missing_ports:
+            await self._look_at_log()
+            return
         if (found := await self._controller.startup()) is None:
             return
         is_new = without_numbers(found.failed_check) != without_numbers(self._task.status.failed_check)

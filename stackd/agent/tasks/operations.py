@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
 from stackd.agent.executor.lifecycle import kills_unhealthy
+from stackd.agent.tasks.listener_wait import ListenerWait
 from stackd.agent.tasks.next_action import Presence
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
@@ -94,18 +96,23 @@ class TaskOperations:
             self._task.transition(TaskState.STARTING, "starting")
         try:
             with self._observer.watching_startup():
-                early_check = self._task.assignment.early_check
-                handle = await self._controller.start(
-                    self._count_oom_kills, early=early_check is not None, on_checking=self._report_checking
-                )
-                if handle.is_early and early_check is EarlyCheck.SERVE:
-                    message = "serving, and waiting for a regular health check"
-                    self._task.amend(msgspec.structs.replace(self._task.status, serves_early=True, message=message))
-                    handle = await self._controller.start(self._count_oom_kills)
+                handle = await self._until_ready()
         except TaskExitedError as ended:  # it exited during startup, but still has an exit code
             await self._finish(ended.exit)
             return
         self._task.transition(TaskState.RUNNING, "started", handle=handle)
+
+    async def _until_ready(self) -> TaskHandle:
+        """Start the program, and wait for its health check or its listeners. It may get traffic before the wait is over."""
+        early_check, wait = self._task.assignment.early_check, ListenerWait(self._task, self._controller, self._observer)
+        until_listening = wait.until_listening if self._task.assignment.awaited else None
+        start = partial(self._controller.start, self._count_oom_kills, until_listening=until_listening)
+        handle = await start(early=early_check is not None, on_checking=self._report_checking)
+        if wait.is_partial or (handle.is_early and early_check is EarlyCheck.SERVE):
+            message = self._task.status.message if wait.is_partial else "serving, and waiting for a regular health check"
+            self._task.amend(msgspec.structs.replace(self._task.status, serves_early=True, message=message))
+            return await start()
+        return handle
 
     async def watch(self) -> None:
         if self._task.is_job:

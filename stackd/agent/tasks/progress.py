@@ -114,6 +114,7 @@ class TaskProgress:
             running_at=before.running_at,
             ports=before.ports,
             oom_kills=before.oom_kills,
+            listeners=before.listeners,
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             lacks_image=before.lacks_image and state is TaskState.SHUTDOWN,

@@ -25,6 +25,7 @@ from stackd.engine.state.data_identity import (
     FoundCopy,
 )
 from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.status import TaskStatus
@@ -79,6 +80,7 @@ class Assignment(Record):
     early_check: EarlyCheck | None = None
     is_untried: bool = False
     max_restart_delay_ns: Duration = Duration(0)
+    awaited: AwaitedPorts | None = None
 
     @property
     def name(self) -> str:

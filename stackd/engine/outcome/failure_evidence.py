@@ -32,6 +32,7 @@ class Symptom(enum.IntEnum):
     """It was stopped as a canary, or before it became healthy or completed."""
     EXITED = enum.auto()
     """It ended with exit code 0, although it is not a job."""
+    NOT_LISTENING = enum.auto()
     FAILING_CHECK = enum.auto()
     FAILED = enum.auto()
 
@@ -55,6 +56,8 @@ def _symptom(task: Task, status: TaskStatus) -> Symptom | None:
             return Symptom.FAILED if status.has_failed else Symptom.STOPPED
         case TaskState.STARTING | TaskState.RUNNING if status.failed_check:
             return Symptom.FAILING_CHECK
+        case TaskState.STARTING if status.missing_ports:
+            return Symptom.NOT_LISTENING
         case TaskState.STARTING if status.pid:
             return Symptom.NOT_CHECKED
         case TaskState.RUNNING if status.last_lines:

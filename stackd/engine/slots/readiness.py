@@ -29,7 +29,9 @@ EXTRA_MONITOR_MAX = Duration(MINUTE)
 
 
 def is_ready(view: View, task: Task) -> bool:
-    """Return True if a task's health check passes or, without one, if it runs."""
+    """Return True if a task's health check passes or, without one, if it has listened where its predecessor did. Its node
+    reports it as RUNNING only then (design/065).
+    """
     status = view.status_of(task.id)
     return status.state is TaskState.RUNNING and not status.failed_check
 

@@ -409,6 +409,8 @@ class Task(Record, tag="task"):
     """The number of tasks in a row before this one that ended soon after their start (`restart_rules.count_short_runs`)."""
     held_since: Annotated[int, since(8)] = 0
     """The state version at which the task had to leave its node, while it stays there for a migration. Otherwise 0."""
+    must_serve: Annotated[tuple[str, ...], since(8)] = ()
+    """The routes and published ports that its predecessor served (`orchestrate.served_ports`)."""
 
     @property
     def key(self) -> str:

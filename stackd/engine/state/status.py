@@ -107,7 +107,7 @@ class TaskStatus(Record, tag="task-status"):
     failed_check: Annotated[str, since(7)] = ""
     """The output of the last health check of a task that is starting, or was stopped before it became healthy."""
     listeners: Annotated[tuple[ListeningSocket, ...] | None, since(7)] = None
-    """The sockets of a running task, or None if they are unknown."""
+    """The sockets that the task had last, or None if they are unknown."""
     serves_early: Annotated[bool, since(7)] = False
     """True while a STARTING task takes traffic, because it has passed an early health check."""
     prepared_at: Annotated[Instant, since(7)] = Instant(0)
@@ -124,6 +124,8 @@ class TaskStatus(Record, tag="task-status"):
     """The data that the spec alone doesn't show: writable folders on the node's own disks, and kept anonymous volumes."""
     new_volumes: Annotated[tuple[str, ...], since(8)] = ()
     """The named volumes that its node didn't have before."""
+    missing_ports: Annotated[tuple[int, ...], since(8)] = ()
+    """The ports on which a STARTING task must still listen, once it has waited for a few seconds."""
 
     @property
     def has_failed(self) -> bool:

@@ -19,12 +19,14 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent, Spec
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
+from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.data_identity import (
     ExpectedCopy,
 )
 from stackd.engine.state.executor_choice import chosen_executor
+from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.restart_rules import has_movable_data
@@ -293,7 +295,14 @@ class NodeAssignments:
             restarts=task.restarts,
             max_restart_delay_ns=service.settings.max_restart_delay_ns if service else Duration(0),
             is_untried=self._is_untried(service, task),
+            awaited=self._awaited(service, task),
         )
+
+    def _awaited(self, service: Service | None, task: Task) -> AwaitedPorts | None:
+        """Return the ports that a task waits for. They stay as they were once it runs, so that nothing is sent in vain."""
+        if (sent := self._sent.get(task.id)) is not None and self._view.status_of(task.id).state >= TaskState.RUNNING:
+            return sent.assignment.awaited
+        return awaited_ports(self._view, service, task) if service is not None else None
 
     def _is_untried(self, service: Service | None, task: Task) -> bool:
         """Decide once whether a task's image is untried, so that the end of a release sends nothing."""

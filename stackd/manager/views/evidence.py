@@ -17,6 +17,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import RAISE_MEMORY_LIMIT
+from stackd.manager.views.ports import UNSERVED_PORT, advice_on_ports
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
 
@@ -86,6 +87,9 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
         case Symptom.FAILING_CHECK:
             what, why = "is waiting for its health check", "the last check failed"
             then = f"if the program has started, correct the health check; try it with `stackd exec {name} COMMAND`"
+        case Symptom.NOT_LISTENING:
+            kind, what, why = UNSERVED_PORT, "is waiting for its program to listen", status.message
+            then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
         case Symptom.NOT_CHECKED:
             what, why, then = "is waiting for its health check", "no check has finished yet", logs
         case Symptom.UNFINISHED:

@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, is_running
+from stackd.engine.state.listening import format_ports, format_sockets, misplaced_sockets, reachable_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes import has_ingress_node
 from stackd.engine.state.status import ListeningSocket
@@ -23,8 +24,6 @@ SLOW_START_NS = 30 * SECOND
 
 OTHER_SOCKET_NS = 4 * SECOND
 """The same for a task that listens elsewhere. It is below the default monitor period, so that `apply` can show the warning."""
-
-PORTS_NAMED = 4
 
 
 class UnservedPort(NamedTuple):
@@ -52,9 +51,9 @@ def unserved_ports(view: View, service: Service, routed: Iterable[int] = ()) -> 
     found: dict[int, UnservedPort] = {}
     for task in view.tasks_of_service(service.id) if wanted else ():
         status = view.status_of(task.id)
-        if status.listeners is None or task.spec != service.spec or not is_live(task):
+        if status.listeners is None or task.spec != service.spec or not (is_live(task) and is_running(view, task)):
             continue
-        for port in wanted.keys() - {one.port for one in status.listeners if not _is_loopback(one)}:
+        for port in wanted.keys() - reachable_ports(status.listeners):
             if port not in found or status.running_at < found[port].running_at:
                 found[port] = UnservedPort(port, wanted[port], task, status.listeners, status.running_at)
     return [found[port] for port in sorted(found)]
@@ -83,13 +82,7 @@ def _with_routed_ports(view: View, services: Iterable[Service]) -> list[tuple[Se
 def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> ProblemView:
     first, ports = unserved[0], [one.port for one in unserved]
     user, key = ("the route", "the route's port") if first.is_routed else ("the published port", "the target in `ports`")
-    if on_loopback := [one for one in first.sockets if one.port in ports and _is_loopback(one)]:
-        has, then = _enumerate([_format(one) for one in on_loopback]), "make the program listen on 0.0.0.0"
-    elif first.sockets:
-        has, then = _enumerate([_format(one) for one in first.sockets]), f"correct {key}, or the port that the program uses"
-    else:
-        has, then = "", f"check {key}, and run `stackd logs {service.name}` to see whether the program has started"
-    needed = _enumerate([f"0.0.0.0:{port}" for port in ports])
+    has, needed = format_sockets(misplaced_sockets(first.sockets, ports) or first.sockets), format_ports(ports)
     what = f"listens on {has}, but {user} needs {needed}" if has else f"does not listen on {needed}, which {user} needs"
     return ProblemView(
         level=KNOW,
@@ -98,21 +91,16 @@ def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> 
         stack=service.stack,
         since=rfc3339(first.running_at),
         what=f"{service.name} {what}",
-        next=then,
+        next=advice_on_ports(service, first.sockets, ports, key),
         task=task_name(view, service.name, first.task),
         expected=not first.is_routed,  # many files publish ports for features that are turned off
     )
 
 
-def _is_loopback(socket: ListeningSocket) -> bool:
-    return socket.address.startswith("127.") or socket.address == "::1"
-
-
-def _format(socket: ListeningSocket) -> str:
-    if not socket.address:
-        return f"port {socket.port}"
-    return f"[{socket.address}]:{socket.port}" if ":" in socket.address else f"{socket.address}:{socket.port}"
-
-
-def _enumerate(names: Sequence[str]) -> str:
-    return ", ".join(names[:PORTS_NAMED]) + (f" and {len(names) - PORTS_NAMED} more" if len(names) > PORTS_NAMED else "")
+def advice_on_ports(service: Service, sockets: Sequence[ListeningSocket], ports: Sequence[int], key: str) -> str:
+    """Return the hint for a task that has `sockets`, but none for `ports`. `key` names the setting that asks for them."""
+    if misplaced_sockets(sockets, ports):
+        return "make the program listen on 0.0.0.0"
+    if sockets:
+        return f"correct {key}, or the port that the program uses"
+    return f"check {key}, and run `stackd logs {service.name}` to see whether the program has started"

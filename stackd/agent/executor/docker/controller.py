@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -22,6 +22,7 @@ from stackd.agent.executor.base import (
     TaskContext,
     TaskExitedError,
     TaskHandle,
+    UntilListening,
 )
 from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.container_log import ContainerLog
@@ -74,7 +75,7 @@ class DockerController:
         self._oom_kills = 0
         """Number of out-of-memory kills that have been reported."""
         self._unannounced: ContainerInfo | None = None
-        """The container, if it was adopted before its first regular health check. It may have passed an early one."""
+        """The container, if it was adopted and Docker can't tell whether it was ready by then."""
         self._prestart_task: asyncio.Task[None] | None = None
         self._started_container: ContainerInfo | None = None
         """The container's inspect data from when Docker last started it. Its PID and addresses stay valid while it runs."""
@@ -92,7 +93,7 @@ class DockerController:
             task = self._context.assignment
             await self._host.ports.resume(task.id, task.service, self._context.spec, container)
             await self._host.container_networks.connect_and_release(self._context, container)
-            if container.health in ("", "healthy"):
+            if container.health == "healthy" or not (container.health or task.awaited):
                 await self._announce(container)
             else:
                 self._unannounced = container
@@ -131,7 +132,12 @@ class DockerController:
             )
 
     async def start(
-        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+        self,
+        on_oom_kills: Callable[[int], None] | None = None,
+        *,
+        early: bool = False,
+        on_checking: OnChecking | None = None,
+        until_listening: UntilListening | None = None,
     ) -> TaskHandle:
         """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
         Docker would restart an exited container.
@@ -154,6 +160,10 @@ class DockerController:
             is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early=early)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
+            if until_listening is not None:
+                await self._wait_for_probe(
+                    self._host.watch.track(container.id), on_oom_kills, until_listening(container.handle)
+                )
         await self._open(container)
         return replace(container.handle, is_early=is_early)
 
@@ -364,15 +374,21 @@ class DockerController:
         check = self._context.spec.container.healthcheck
         start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
         if early or start_interval:
-            checks = asyncio.create_task(passes_early(self._engine, self._container, start_interval))
-            checks.add_done_callback(lambda _: watched.notify())
-            try:
-                await self._wait_healthy(watched, on_oom_kills, lambda: checks.done() and checks.result())
-            finally:
-                checks.cancel()
+            await self._wait_for_probe(watched, on_oom_kills, passes_early(self._engine, self._container, start_interval))
         else:
             await self._wait_healthy(watched, on_oom_kills, lambda: False)
         return watched.health != "healthy"
+
+    async def _wait_for_probe(
+        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, probe: Coroutine[None, None, bool]
+    ) -> None:
+        """Wait until stackd's own `probe` returns True, or Docker's health check passes. Raises TaskExitedError."""
+        probing = asyncio.create_task(probe)
+        probing.add_done_callback(lambda _: watched.notify())
+        try:
+            await self._wait_healthy(watched, on_oom_kills, lambda: probing.done() and probing.result())
+        finally:
+            probing.cancel()
 
     async def _wait_healthy(
         self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, has_passed_early: Callable[[], bool]

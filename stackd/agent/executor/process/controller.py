@@ -23,6 +23,7 @@ from stackd.agent.executor.base import (
     TaskContext,
     TaskExitedError,
     TaskHandle,
+    UntilListening,
     check_executor,
     with_container,
 )
@@ -62,6 +63,7 @@ from stackd.engine.state.status import ListeningSocket
 from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import uses_task_port
+from stackd.util.retry import first_of
 
 KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
@@ -153,7 +155,12 @@ class ProcessController:
         """
 
     async def start(
-        self, on_oom_kills: Callable[[int], None] | None = None, *, early: bool = False, on_checking: OnChecking | None = None
+        self,
+        on_oom_kills: Callable[[int], None] | None = None,
+        *,
+        early: bool = False,
+        on_checking: OnChecking | None = None,
+        until_listening: UntilListening | None = None,
     ) -> TaskHandle:
         monitor = self._monitor()
         if monitor is None:
@@ -164,6 +171,8 @@ class ProcessController:
         state, pid = await self._query_status(monitor) if self._directory.started() else ("ready", 0)
         if state != "running":
             pid = await self._start_process(monitor)
+        image = self._host.images.claimed(self._directory.path)
+        handle = TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
         if self._check is not None:
             if on_checking is not None:
                 on_checking(self._check.first_interval_ns)
@@ -174,11 +183,14 @@ class ProcessController:
                 self._startup = None
         elif self._gets_connections:
             await self._until_ready(pid)
+        if self._check is None and until_listening is not None:
+            await first_of(until_listening(handle), self._watch_memory(monitor, on_oom_kills))
+            if not monitor.running:
+                raise TaskExitedError(await self._exit())
         if self._is_published:
             await in_thread(lambda: self._host.open_ports(self._context.id))
         await in_thread(lambda: self._host.announce(self._context.id))
-        image = self._host.images.claimed(self._directory.path)
-        return TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
+        return handle
 
     async def startup(self) -> Startup | None:
         return self._startup

@@ -254,6 +254,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         failed_check=reported.failed_check,
         lacks_image=reported.lacks_image,
         listeners=reported.listeners,
+        missing_ports=reported.missing_ports,
         serves_early=reported.serves_early,
         check_interval_ns=reported.check_interval_ns,
         checked_since=_checked_since(draft, before, reported),

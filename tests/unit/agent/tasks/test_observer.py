@@ -84,7 +84,7 @@ def test_observation_continues_after_the_runtime_was_unavailable(check_prints):
     scenario(main)
 
 
-def test_sockets_are_reported_only_when_they_change_and_forgotten_with_the_task(monkeypatch):
+def test_sockets_are_reported_only_when_they_change_and_kept_for_the_successor(monkeypatch):
     sockets = []
     monkeypatch.setattr(FakeController, "listeners", lambda self, pid: tuple(sockets))
 
@@ -97,7 +97,7 @@ def test_sockets_are_reported_only_when_they_change_and_forgotten_with_the_task(
             await asyncio.sleep(3600)
             bench.set_desired(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
-            assert [one.listeners for one in bench.reports if one.listeners is not None] == [(), tuple(sockets)]
+            assert [one.listeners for one in bench.reports if one.listeners is not None] == [(), tuple(sockets), tuple(sockets)]
 
     scenario(main)
 

@@ -1,0 +1,121 @@
+"""Passes on from task to task which routes and published ports a replica serves, and finds their targets (design/065).
+
+A task stores names and not numbers, because a release may move a route to another port, and so may a change that replaces
+no task.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import cache
+
+from msgspec.structs import replace
+
+from stackd.base.ids import ServiceId
+from stackd.engine.slots.readiness import is_proven
+from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.slots import is_live, is_running
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, reachable_ports
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.routes import has_ingress_node, routers_of
+from stackd.engine.state.view import View
+from stackd.engine.update.versions import earlier_version
+
+NAMES_MAX = 32
+"""Most routes and ports that a task stores."""
+
+POOL_SIZE = 10
+"""So many consecutive published ports are a pool, as for passive FTP. Its sockets come and go with the clients."""
+
+
+def inherit_served_ports(draft: Draft) -> None:
+    """Set `must_serve` of the tasks that this decision has created. A new replica follows the oldest running one."""
+
+    @cache
+    def is_exposed(id: ServiceId) -> bool:
+        service = draft.services.get(id)
+        return service is not None and not service.iteration and bool(_targets(draft, service))
+
+    @cache
+    def oldest_replica(id: ServiceId) -> Task | None:
+        tasks = draft.tasks_of_service(id) if draft.ledger.running.count(id) else ()
+        return min((one for one in tasks if _is_up(draft, one)), key=lambda one: (one.version, one.id), default=None)
+
+    for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
+        if draft.former(Task, task.id) is not None or not is_exposed(task.service_id):
+            continue
+        earlier = [one for one in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if one.version < task.version]
+        before = max(earlier, key=lambda one: (is_running(draft, one), one.version, one.id), default=None)
+        if (before := before or oldest_replica(task.service_id)) and (names := served_by(draft, before)):
+            draft.put(replace(task, must_serve=names))
+
+
+def served_by(view: View, task: Task) -> tuple[str, ...]:
+    """Return the routes and ports that a task serves. One that doesn't run also passes on those that it should have served, so
+    that a failed release doesn't excuse the next.
+    """
+    status, service = view.status_of(task.id), view.services.get(task.service_id)
+    if service is None:
+        return ()
+    listening = reachable_ports(status.listeners)
+    listening |= {IMAGE_PORT} if status.image_port in listening else set()
+    served = {name for name, ports in _targets(view, _version_of(service, task)).items() if ports <= listening}
+    return tuple(sorted(served.union(() if is_running(view, task) else task.must_serve))[:NAMES_MAX])
+
+
+def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | None:
+    """Return the ports on which a task must listen unless it has a health check, or None if there are none."""
+    if not task.must_serve or _lends_network(view, service):
+        return None
+    targets = _targets(view, _version_of(service, task), with_routes=bool(task.attachments))
+    if not (ports := {port for name in task.must_serve for port in targets.get(name, ())}):
+        return None
+    return AwaitedPorts(
+        ports=tuple(sorted(ports)),
+        is_restart=not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task),
+        is_alone=bool(view.status_of(task.id).missing_ports) and not view.ledger.running.count(service.id),
+    )
+
+
+def _targets(view: View, version: Service, *, with_routes: bool = True) -> dict[str, set[int]]:
+    """Return the TCP ports to which the routes and published ports of a service's version lead, by name. Each target also has
+    a name of its own, so it stays awaited when its route is renamed.
+    """
+    row = view.specs.get(version.spec)
+    published = [port for port in row.spec.ports if port.protocol == "tcp"] if row is not None else []
+    pooled = _pooled({port.target for port in published})
+    found = [
+        (f"port {port.published}" if port.published else "", port.target) for port in published if port.target not in pooled
+    ]
+    if with_routes and (version.settings.routes or has_ingress_node(view)):
+        default = min(version.settings.exposed_ports, default=IMAGE_PORT)
+        routes = (one.route for one in routers_of(view, version) if one.unusable is None and not one.route.redirect)
+        found += [(f"route {route.host}{route.path}", route.port or default) for route in routes]
+    targets = defaultdict[str, set[int]](set)
+    for name, port in found:
+        for one in filter(None, (name, str(port))):
+            targets[one].add(port)
+    return targets
+
+
+def _pooled(ports: set[int]) -> set[int]:
+    runs = (range(first, first + POOL_SIZE) for first in ports)
+    return {port for run in runs if ports.issuperset(run) for port in run}
+
+
+def _version_of(service: Service, task: Task) -> Service:
+    return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
+
+
+def _is_up(view: View, task: Task) -> bool:
+    return is_live(task) and is_running(view, task)
+
+
+def _lends_network(view: View, service: Service) -> bool:
+    """Return True if other services share this one's network. The listeners may be theirs, and they start only once it runs."""
+    rows = filter(None, (view.specs.get(user.spec) for user in view.dependents_of(service)))
+    return any(
+        row.spec.network_of and view.full_service_name(service.stack, row.spec.network_of) == service.name for row in rows
+    )

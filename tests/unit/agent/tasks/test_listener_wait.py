@@ -1,0 +1,96 @@
+"""The start of a task that must listen before it is ready, in virtual time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.agent.tasks.listener_wait import RESTART_SECONDS
+from stackd.engine.state.listening import AwaitedPorts
+from stackd.engine.state.status import ListeningSocket
+from stackd.engine.state.task_state import TaskState
+from stackd.simulation.host import ImageBehaviour
+from stackd.spec.stack import ContainerSpec, Healthcheck, TaskSpec
+from tests.support.builders.task_runner import scenario, working
+
+WEB = AwaitedPorts(ports=(80,))
+
+
+def on(port, address="0.0.0.0"):
+    return (ListeningSocket(port=port, address=address),)
+
+
+@asynccontextmanager
+async def starting(host, awaited, spec=None, **behaviour):
+    host.behaviour_of = lambda _: ImageBehaviour(**behaviour)
+    async with working(host, spec=spec) as bench:
+        bench.runner.assign(replace(bench.assignment, awaited=awaited))
+        yield bench
+
+
+@pytest.mark.parametrize(("seconds", "delay"), [(1, 0.03), (20, 0.25)])
+def test_a_task_runs_right_after_it_has_begun_to_listen(seconds, delay):
+    async def main(host):
+        async with starting(host, WEB, sockets=on(80), listen_seconds=seconds) as bench:
+            await asyncio.sleep(0.9)
+            await asyncio.sleep(host.containers[bench.assignment.id].listens_at - asyncio.get_running_loop().time() - 0.001)
+            assert not bench.runner.status.is_ready
+            await asyncio.sleep(delay)
+            assert (bench.state, bench.runner.status.missing_ports) == (TaskState.RUNNING, ())
+
+    scenario(main)
+
+
+@pytest.mark.parametrize(
+    ("sockets", "cause"),
+    [
+        (on(80, "127.0.0.1") + on(9), "it listens on 127.0.0.1:80, but not on 0.0.0.0:80"),
+        (on(3000, "::"), "it listens on [::]:3000, but not on 0.0.0.0:80"),
+        ((), "it does not listen on 0.0.0.0:80"),
+    ],
+)
+def test_an_unreachable_task_reports_the_cause_within_seconds_and_then_stays_quiet(sockets, cause):
+    async def main(host):
+        async with starting(host, WEB, sockets=sockets) as bench:
+            await asyncio.sleep(7)
+            assert (bench.reports[-1].message, bench.reports[-1].last_lines) == (cause, ("started",))
+            sent = len(bench.reports)
+            await asyncio.sleep(600)
+            assert (len(bench.reports), bench.runner.status.is_ready) == (sent, False)
+
+    scenario(main)
+
+
+def test_the_only_task_serves_a_part_of_its_ports_and_runs_once_the_other_is_given_up():
+    async def main(host):
+        async with starting(host, AwaitedPorts(ports=(22, 80), is_alone=True), sockets=on(80)) as bench:
+            await asyncio.sleep(100)
+            status = bench.runner.status
+            assert (status.state, status.is_ready, status.missing_ports) == (TaskState.STARTING, True, (22,))
+            bench.runner.assign(replace(bench.assignment, awaited=WEB))
+            await asyncio.sleep(2)
+            assert bench.state is TaskState.RUNNING
+
+    scenario(main)
+
+
+CHECKED = TaskSpec(container=ContainerSpec(image="img:v1", healthcheck=Healthcheck(test=("CMD", "true"))))
+
+
+@pytest.mark.parametrize(
+    ("awaited", "options", "seconds", "state"),
+    [
+        pytest.param(WEB, {"sockets": (), "exits_after": 1, "exit_code": 1}, 2, TaskState.FAILED, id="crash"),
+        pytest.param(WEB, {"sockets": None}, 7, TaskState.RUNNING, id="unknown sockets"),
+        pytest.param(WEB, {"sockets": (), "spec": CHECKED}, 1, TaskState.RUNNING, id="health check"),
+        pytest.param(replace(WEB, is_restart=True), {"sockets": ()}, RESTART_SECONDS + 2, TaskState.RUNNING, id="restart"),
+    ],
+)
+def test_the_wait_ends_without_a_listener(awaited, options, seconds, state):
+    async def main(host):
+        async with starting(host, awaited, **options) as bench:
+            await asyncio.sleep(seconds)
+            assert bench.states()[-2:] == [TaskState.STARTING, state]
+
+    scenario(main)
