@@ -16,6 +16,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from stackd import __version__
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
+from stackd.base.time import SECOND, Instant
 from stackd.daemon.listeners.route_metrics import route_metrics
 from stackd.daemon.listeners.service_metrics import service_metrics
 from stackd.daemon.metrics import Metrics
@@ -32,6 +33,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
 from stackd.manager.views.problems import ACT, KNOW
+from stackd.manager.volumes.backup_policy import backup_ages
 from stackd.raft.consensus import Member
 
 ACTIVE_ROLLOUT_STATES = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
@@ -123,6 +125,14 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.number("stackd_services_frozen", "Number of services that stackd skips after an internal error.", frozen)
 
 
+def gather_backups(view: View, now: Instant, gauges: Gauges) -> None:
+    text = "Time since the last successful backup, or since the data began if a scheduled one has never succeeded."
+    family = GaugeMetricFamily("stackd_backup_age_seconds", text, labels=["volume", "node"])
+    for labels, age in sorted(backup_ages(view, now).items()):
+        family.add_metric(labels, age / SECOND)
+    gauges.families.append(family)
+
+
 async def gather_problems(writer: Writer, gauges: Gauges) -> None:
     """Add the gauge that counts the problems of `stackd status`. Both levels always have a series, so that sums are never
     absent.
@@ -157,6 +167,7 @@ async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
             members = ()  # the Raft member is shutting down
         gather_manager(role, members, gauges)
         await gather_state(role.manager.writer.view, gauges)
+        gather_backups(role.manager.writer.view, role.manager.writer.now, gauges)
         await gather_problems(role.manager.writer, gauges)
     return metrics.text(gauges.families)
 

@@ -114,6 +114,19 @@ def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | No
     return max(due, min(retry, next_after(schedule, zone, backup.failed_at) or retry))
 
 
+def backup_ages(view: View, now: Instant) -> dict[tuple[str, str], int]:
+    """Return the age in nanoseconds of each backup, by volume and node. Both are "" for the cluster state. Data that has a
+    schedule but no backup counts from its beginning, so that an alert on the age covers it.
+    """
+    times = {(one.copy.name, one.copy.hostname): one.copy.since for one in scheduled_backups(view) if one.copy.since}
+    for copy in view.volumes.values():
+        if copy.backup is not None and copy.backup.at and any(view.service_named(one.service) for one in copy.holders):
+            times[copy.name, copy.hostname] = copy.backup.at
+    if (cluster := view.cluster) is not None and cluster.backup is not None:
+        times["", ""] = cluster.last_backup.at if cluster.last_backup and cluster.last_backup.at else cluster.created_at
+    return {labels: max(0, now - at) for labels, at in times.items()}
+
+
 def is_prune_due(view: View, target: str, last: Instant, now: Instant) -> bool:
     """Return True if a new week has begun since the time `last`, or a new day if the target's last prune has failed."""
     has_failed = any((one.target, one.work) == (target, Upkeep.PRUNE) for one in data_history(view).upkeep_failures)

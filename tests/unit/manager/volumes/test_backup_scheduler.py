@@ -15,6 +15,7 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.core.reply import accepted
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.views.backups import backup_problems
+from stackd.manager.volumes.backup_policy import backup_ages
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.surveys import TargetSurveyor
@@ -102,6 +103,8 @@ def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_repo
         assert {at_work for at_work, _ in node.tidied} == {0}
         assert {work.label for _, work in node.tidied} == {"shop_db", "shop_files"}
         assert all(work.keep == Keep(daily=7) and not work.prune for _, work in node.tidied)
+        hours = {name: age // HOUR for (name, _), age in backup_ages(manager.view, manager.writer.now).items()}
+        assert hours == {"shop_db": 0, "shop_files": 0, "shop_mail": 6}
 
         for node.refusal, warnings in (("Access Denied", [("know", "nas", "Access Denied")]), ("", [])):
             await asyncio.sleep(3 * HOUR / SECOND)
