@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 
 from stackd.api.control.cluster_file import AwaitedNodeView, RebuildProgressView
-from stackd.api.views import ACT, ProblemView, WarningView
+from stackd.api.views import ACT, ProblemView, WarningView, rfc3339
 from stackd.engine.outcome.causes import awaited_services
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.declared_entries import unbound_nodes
-from stackd.engine.state.model import Service, Source, Task
+from stackd.engine.state.model import Service, Source, Task, User
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
-from stackd.engine.state.values import RevisionState
+from stackd.engine.state.values import PauseReason, RevisionState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import identity_of
 from stackd.manager.views.cluster_file import UNBOUND
+from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
 FAILURES_AWAITED = 5
 """Number of failed starts after which a task no longer counts as on its way. A few are usual while a database starts."""
@@ -43,7 +46,26 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
         stacks=tuple(sorted(one.name for one in view.stacks.values())),
         nodes=nodes,
         steps=tuple(_steps(view, problems)),
+        unfinished=(
+            *(f"source {one.name}" for one in view.sources.values() if _holds_stacks(view, one)),
+            *(one.name for one in unfinished),
+        ),
+        data=tuple(_data(view)),
     )
+
+
+def _holds_stacks(view: View, source: Source) -> bool:
+    """Return True if a source has yet to deploy its commit, or some of its stacks."""
+    status = view.source_statuses.get(source.name)
+    return latest_revision(view, source.name) is None or (status is not None and bool(status.error or status.waits))
+
+
+def _data(view: View) -> Iterator[str]:
+    for copy, _, _ in scheduled_backups(view):
+        if copy.backup is not None and copy.backup.restored_as:
+            yield f"{copy.name} has its snapshot {copy.backup.snapshot}, made at {rfc3339(copy.backup.at)}"
+        elif copy.since and identity_of(copy).generation == 1 and not identity_of(copy).backups:
+            yield f"{copy.name} has started without a backup"
 
 
 def _expects_commit(view: View, source: Source, *, is_blocked: bool) -> bool:
@@ -75,7 +97,10 @@ def _is_under_way(view: View, service: Service) -> bool:
 
 
 def _steps(view: View, problems: Sequence[ProblemView]) -> Iterator[WarningView]:
+    restored = sorted(name for name, (pause, _) in paused_schedules(view).items() if pause.reason is PauseReason.RESTORED)
     for one in problems:
+        if one.kind == "backup-paused" and one.subject in restored:
+            continue
         service = view.service_named(one.subject)
         is_consequence = service is not None and bool(awaited_services(view, service))
         if one.kind != UNBOUND and not is_consequence and (one.level == ACT or one.next or service is not None):
@@ -85,6 +110,19 @@ def _steps(view: View, problems: Sequence[ProblemView]) -> Iterator[WarningView]
             hint = f"wait, or run `stackd approve {source.name} --now`"
             yield WarningView(message=f"source {source.name} waits until its commit has passed {source.after}", hint=hint)
     for user in sorted(view.users.values(), key=lambda one: one.name):
-        options = " with the options of its entry" if user.limit or user.oidc else ""
-        hint = f"run `stackd cluster ca user {user.name} --role {user.role}`{options}"
-        yield WarningView(message=f"user {user.name} needs new credentials", hint=hint)
+        yield WarningView(message=f"user {user.name} needs new credentials", hint=f"run `{_credentials_command(user)}`")
+    if restored:
+        message = "check the data, then resume the backups; until then this cluster is a trial, whose snapshots don't count"
+        yield WarningView(message=message, hint=f"run `stackd backup resume {shlex.join(restored)}`")
+
+
+def _credentials_command(user: User) -> str:
+    """Return the command that issues a user's credentials. It repeats the user's limits, because it replaces them."""
+    options = [("--role", user.role.value)]
+    if (limit := user.limit) is not None:
+        options += [("--stacks", ",".join(limit.stacks)), ("--hosts", ",".join(limit.hosts))]
+        options += [("--allow", path) for path in limit.allowed]
+    if user.oidc is not None:
+        options += [("--issuer", user.oidc.issuer), *(("--claim", f"{name}={value}") for name, value in user.oidc.claims)]
+    words = [word for name, value in options if value for word in (name, value)]
+    return shlex.join(["stackd", "user", "add", user.name, *words, *(["--decrypt"] if limit and limit.decrypts else ())])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import re
+import shlex
 import shutil
 import subprocess
 import threading
@@ -133,7 +134,6 @@ def shop(site):
         host.call(lambda: [docker_registry.push_archive(site.home, site.registry, image) for image in images])
         file = shutil.copytree(EXAMPLE, site.repository.path / "stacks" / "shop") / "stack.yaml"
         text = file.read_text().replace(" image: ", f" image: {site.registry}/").replace(", tls: off", "")
-        text = re.sub("before: pg_dump.*", "hold: pause\n      volumes: {when_missing: restore}", text)
         file.write_text(
             text.replace("\n  db:\n", "\n  db:\n    deploy: {placement: {constraints: [node.labels.disk == ssd]}}\n")
         )
@@ -223,7 +223,8 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
     web = {"image": "any", "command": ["sleep", "600"], "deploy": {"placement": {"constraints": ["node.labels.disk == ssd"]}}}
     text = """
         settings: {allow: [host]}
-        nodes: {east: {}, west: {labels: {disk: ssd}}}
+        nodes: {east: {role: manager}, west: {labels: {disk: ssd}}}
+        users: {ci: {role: deployer, stacks: [app, 'app-*'], hosts: ['*.test'], decrypt: true}}
         secrets: {chat: {file: ./chat.enc}}
         sources: {ops: {path: stacks}}
     """
@@ -242,11 +243,17 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
         done = site.rebuild("--node", "east")
         assert commit in done.err
         assert {one.name: one.state for one in cluster[0].status().sources} == {"cluster": "converged", "ops": "rolling"}
+        assert "not finished: waiting for node west, app_web" in done.out
         site.join_others(done.out)
+        planned = site.run("plan", "--rebuild", "-o", "json").json()["command"]
+        done = site.run(*shlex.split(planned.replace("FILE", str(site.key)))[1:])
+        assert "The rebuild is done" in done.out
+        (command,) = re.findall("`stackd (.*?)`", done.out)
+        site.run(*shlex.split(command))
         assert cluster.eventually(lambda: cluster[0].running_tasks("app_web"), "it runs")[0].node == cluster[1].name
         site.run("plan", "--rebuild", "--exit-code")
 
-        site.repository.commit({f"cluster/{CLUSTER_FILE}": text.replace("east: {}", "east: {labels: {a: b}}")})
+        site.repository.commit({f"cluster/{CLUSTER_FILE}": text.replace("role: manager", "role: manager, labels: {a: b}")})
         site.run("sync", "cluster")
         assert "~ update nodes.east" in site.run("plan", "-f", site.repository.path / "cluster").out
         assert "app_web would run 0 of 1" in site.run("node", "update", "--label-rm", "disk", cluster[1].name).err

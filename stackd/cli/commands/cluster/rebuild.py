@@ -30,6 +30,7 @@ from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.cluster import join_address
 from stackd.cli.render.formats import document
+from stackd.cli.render.rebuild import is_done, result_text
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.urls import fetch_urls, url_lines
 from stackd.engine.state.values import Role
@@ -83,16 +84,11 @@ def run_rebuild(invocation: Invocation, init: InitRequest, rebuild: Rebuild, tim
         steps = (*(_join_step(daemon, one) for one in progress.nodes), *progress.steps)
         urls = fetch_urls(daemon, progress.stacks)
     if invocation.as_json:
-        click.echo(document("Rebuild", {"commit": rebuild.commit, "stacks": progress.stacks, "urls": urls, "steps": steps}))
+        result = {"commit": rebuild.commit, "stacks": progress.stacks, "urls": urls, "steps": steps}
+        click.echo(document("Rebuild", {**result, "done": is_done(progress), "unfinished": progress.unfinished}))
     else:
         click.echo("\n".join((f"Cluster initialized from commit {rebuild.commit[:12]}.", *url_lines(urls))))
-        click.echo(
-            "\nStill to do:"
-            if steps
-            else f"\n{'Run `stackd status` to follow it.' if progress.is_busy else 'Nothing is left to do.'}"
-        )
-        for step in steps:
-            click.echo(f"- {step.message}\n    {step.hint}".rstrip())
+        click.echo(result_text(progress, steps))
     if progress.has_failed and timeout is not None:
         raise RolloutFailed("rollout.failed", "not everything has come back", hint="run `stackd status` for the causes")
 
@@ -157,13 +153,13 @@ def _apply(daemon: Daemon, rebuild: Rebuild) -> PollResult:
 
 
 def _wait(invocation: Invocation, daemon: Daemon, timeout: Duration) -> api.RebuildProgressView:
-    """Show the progress until nothing happens any more. A refused source is tried again whenever others have added stacks."""
+    """Show the progress until nothing happens any more. Sources that wait are tried again after each success."""
     seen: list[api.RebuildProgressView] = []
-    retried: set[tuple[str, ...]] = {()}
+    retried: set[tuple[str, ...]] = set()
 
     def poll() -> PollResult:
         seen[:] = [progress := daemon.call(api.REBUILD_PROGRESS, Empty())]
-        if may_recover := progress.has_failed and not progress.is_busy and progress.stacks not in retried:
+        if may_recover := not (is_done(progress) or progress.is_busy) and progress.stacks not in retried:
             retried.add(progress.stacks)
             with suppress(StackdError):  # it is listed with the problems
                 daemon.call(SYNC, SyncRequest(source="", only_news=True))
