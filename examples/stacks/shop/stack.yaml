@@ -80,7 +80,7 @@ services:
       backup:
         schedule: "0 3 * * *"
         keep: {daily: 7, weekly: 4}
-        before: pg_dump -U shop -Fc -f /var/lib/postgresql/data/shop.dump shop
+      volumes: {when_missing: restore}  # a rebuilt cluster gets the last backup before the database starts
 
 volumes:
   pgdata: {}

@@ -172,7 +172,7 @@ def _rename_the_stack(shop: Shop) -> None:
 
 
 def _lose_the_database_host(shop: Shop) -> None:
-    assert "not paused" in shop.run("volume", "backup", "shop_pgdata").out
+    assert "paused for" in shop.run("volume", "backup", "shop_pgdata").out
     shop.cluster[1].kill()
     shop.cluster[1].clear()
     shop.cluster.eventually(lambda: any("node2" in problem for problem in shop.problems()), "the lost host is a problem")
@@ -180,10 +180,7 @@ def _lose_the_database_host(shop: Shop) -> None:
     shop.run("node", "update", "--label-add", "database=yes", "node1")
 
     restored = shop.run("volume", "restore", "shop_pgdata", "--to", "node1")
-    dump = "/var/lib/postgresql/data/shop.dump"
-    assert dump in restored.err
     assert "`stackd backup resume shop_pgdata`" in restored.err
-    shop.run("exec", "store_db", "pg_restore", "-U", "shop", "-c", "-d", "shop", dump)
     shop.until_page("release 2: 2 orders, 2 shipped")
 
     pause = "the scheduled backups of shop_pgdata are paused"

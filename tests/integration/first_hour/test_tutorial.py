@@ -13,12 +13,13 @@ import os
 import re
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.support.builders.sources import write
-from tests.support.hosts.cluster import ClusterNode, cluster_of
+from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.hosts.node import STACKD
@@ -50,8 +51,7 @@ esac
 class Reader:
     """A person who follows the tutorial on a host where stackd is installed."""
 
-    def __init__(self, node: ClusterNode, home: Path) -> None:
-        self.node = node
+    def __init__(self, home: Path) -> None:
         self.home = home
         (home / "stackd").symlink_to(CHECKOUT)
         (home / "bin").mkdir()
@@ -59,8 +59,20 @@ class Reader:
         (home / "bin/docker").chmod(0o755)
         code = layer(entry("app/shop.py", (CHECKOUT / "examples/stacks/shop/shop.py").read_bytes(), mode=0o644))
         (home / "shop.tar").write_bytes(applications.gunicorn_image("shop:1", code))
-        path = os.pathsep.join([str(home / "bin"), str(Path(STACKD[0]).parent), os.environ["PATH"]])
-        self.shell = Shell(home, node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(node.data)})
+
+    @contextmanager
+    def on_a_new_host(self) -> Iterator[None]:
+        """Provide a host that runs Docker Engine and an idle daemon after the installation. Only `home` outlives it."""
+        path = os.pathsep.join([str(self.home / "bin"), str(Path(STACKD[0]).parent), os.environ["PATH"]])
+        with (
+            network_of_hosts(1) as network,
+            private_dockerd(namespace=network.hosts[0].namespace, hostname="node1", firewall=True) as engine,
+            cluster_of(1, engines=[engine], network=network) as cluster,
+        ):
+            self.node = node = cluster[0]
+            self.shell = Shell(self.home, node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(node.data)})
+            self.follow(Step("", (f"export STACKD_DATA_DIR={node.data}", "if test -d ~/ops; then cd ~/ops; fi"), None))
+            yield
 
     def follow(self, step: Step) -> str:
         """Run a step, check its result and return its output. A step that only reads pages is repeated until it matches."""
@@ -82,21 +94,20 @@ class Reader:
 
 @pytest.fixture
 def reader(tmp_path: Path) -> Iterator[Reader]:
-    """Provide a reader whose host runs Docker Engine and an idle daemon, as it does after the installation."""
-    with (
-        network_of_hosts(1) as network,
-        private_dockerd(namespace=network.hosts[0].namespace, hostname="node1", firewall=True) as engine,
-        cluster_of(1, engines=[engine], network=network) as cluster,
-    ):
-        yield Reader(cluster[0], tmp_path)
+    reader = Reader(tmp_path)
+    with reader.on_a_new_host():
+        yield reader
 
 
-def test_tutorial_commands_work_as_printed(reader: Reader) -> None:
-    printed = list(steps(PAGE))
-    assert len(printed) > 25
-    for step in printed:
-        print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")
-    reader.node.eventually(lambda: reader.node.status().health == "healthy", "the tutorial leaves a healthy cluster")
+def test_tutorial_commands_work_as_printed(tmp_path: Path) -> None:
+    reader, printed = Reader(tmp_path), list(steps(PAGE))
+    loss = [step.section for step in printed].index("Rebuild on a new host")
+    assert loss > 25
+    for part in (printed[:loss], printed[loss:]):
+        with reader.on_a_new_host():
+            for step in part:
+                print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")
+            reader.node.eventually(lambda: reader.node.status().health == "healthy", "the tutorial leaves a healthy cluster")
 
 
 def test_quickstart_serves_an_application_from_git_over_https(reader: Reader) -> None:
