@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
 from stackd.daemon.listeners.route_metrics import route_metrics
-from stackd.daemon.listeners.service_metrics import service_metrics
+from stackd.daemon.listeners.service_metrics import replica_metrics, service_metrics
 from stackd.daemon.metrics import Metrics
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
@@ -107,6 +107,7 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     """
     gauges.number("stackd_state_version", "Number of transactions applied since the cluster was created.", view.version)
     gauges.number("stackd_services", "Number of services, including those being removed.", len(view.services))
+    gauges.families += await replica_metrics(view)
     gauges.number("stackd_stacks", "Stacks.", len(view.stacks))
     tasks = await _count(view.statuses.values(), lambda row: row.state.name.lower())
     gauges.by("stackd_tasks", "Tasks by observed state.", "state", tasks)

@@ -1,11 +1,17 @@
-"""The Prometheus metrics of services' resource usage. Only the leader has values, which cover all nodes."""
+"""The Prometheus metrics of services. Only the leader has their resource usage, which covers all nodes."""
 
 from __future__ import annotations
 
+import asyncio
+
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.slots import is_live, is_lost
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.view import View
 from stackd.manager.usage.monitor import UsageMonitor
+from stackd.manager.views.replica_counts import desired_task_count
 
 _LABELS = ("stack", "service")
 
@@ -30,3 +36,16 @@ def service_metrics(view: View, monitor: UsageMonitor) -> list[Metric]:
             received.add_metric(labels, totals.received_bytes)
             sent.add_metric(labels, totals.sent_bytes)
     return [cpu, memory, received, sent, restarts]
+
+
+async def replica_metrics(view: View) -> list[Metric]:
+    """Return the serving and desired replicas of each service that isn't a job, yielding to the event loop between them."""
+    serving = GaugeMetricFamily("stackd_service_replicas_serving", "Replicas that have a ready task.", labels=_LABELS)
+    desired = GaugeMetricFamily("stackd_service_replicas_desired", "Replicas that a service should have.", labels=_LABELS)
+    for service in [one for one in view.services.values() if not one.iteration and not one.removing]:
+        tasks = (task for task in view.each_task_of_service(service.id) if is_live(task) and not task.is_canary)
+        ready = {slot_key(task) for task in tasks if is_ready(view, task) and not is_lost(view, task)}
+        serving.add_metric((service.stack, service.name), len(ready))
+        desired.add_metric((service.stack, service.name), desired_task_count(view, service))
+        await asyncio.sleep(0)
+    return [serving, desired]

@@ -68,6 +68,16 @@ def test_scrape_includes_both_state_gauges_and_counters() -> None:
     assert found["stackd_call_seconds_count", "here", "Control.Apply", "ok"] == 1
 
 
+def test_serving_replicas_leave_out_those_of_a_dead_host() -> None:
+    cluster, gauges = ToyCluster(nodes=3), Gauges()
+    cluster.run(wanted=settings(3))
+    cluster.settle()
+    cluster.crash(3)
+    asyncio.run(gather_state(cluster.view, gauges))
+    found = values(Metrics().text(gauges.families))
+    assert [found[f"stackd_service_replicas_{kind}", "shop_web", "shop"] for kind in ("serving", "desired")] == [2, 3]
+
+
 def test_rollout_tasks_gauge_reports_the_progress_of_running_updates() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec("v1"), settings(4))
