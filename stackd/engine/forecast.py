@@ -28,7 +28,7 @@ from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.reported_data import assumed_data, shared_folders
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
-from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.slots import is_lost, spec_of
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.data_history import (
@@ -187,7 +187,7 @@ class ForecastRun:
         self._image_checks = _image_checks(self._store.view)
         for task in self._store.view.tasks.values():
             self._records[task.service_id] += 1
-            self._running[task.service_id] += self._store.view.status_of(task.id).state is TaskState.RUNNING
+            self._running[task.service_id] += _runs(self._store.view, task)
             self._expect_report(task, now)
         for stack in self._store.view.stacks.values():
             self._expect_checkpoint(stack, now)
@@ -380,6 +380,11 @@ def _services_with_deadlines(view: View) -> Iterator[ServiceId]:
     yield from (service.id for service in view.services.values() if service.settings.depends_on)
 
 
+def _runs(view: View, task: Task) -> bool:
+    """Return True for a running task, unless that is only the last report of a host that has died."""
+    return view.status_of(task.id).state is TaskState.RUNNING and not is_lost(view, task)
+
+
 def _task_events(before: View, transaction: Transaction) -> Iterator[tuple[Task, str]]:
     """Yield the tasks that a transaction creates, starts or stops, each with the action."""
     tasks = {row.id: row for row in transaction.puts if isinstance(row, Task)}
@@ -387,14 +392,14 @@ def _task_events(before: View, transaction: Transaction) -> Iterator[tuple[Task,
         if isinstance(row, Task) and row.id not in before.tasks:
             yield row, CREATED
         elif isinstance(row, TaskStatus) and (task := tasks.get(row.id) or before.tasks.get(row.id)) is not None:
-            ran = before.status_of(row.id).state is TaskState.RUNNING
+            ran = _runs(before, task)
             if row.state is TaskState.RUNNING and not ran:
                 yield task, RUNNING
             elif is_terminal(row.state) and ran:
                 yield task, STOPPED
     for table, key in transaction.deletes:
         gone = before.tasks.get(key) if table == "tasks" else None
-        if gone is not None and before.status_of(gone.id).state is TaskState.RUNNING:
+        if gone is not None and _runs(before, gone):
             yield gone, STOPPED
 
 

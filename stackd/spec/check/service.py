@@ -106,7 +106,8 @@ class _Checker:
         if 1 < settings.replicas <= at_once and mode_of(self._service) not in JOB_MODES:
             path = f"{self._path}.deploy.update_config.parallelism"
             message = f"{path}: an update stops all {settings.replicas} tasks at once"
-            hint = f"set parallelism to at most {settings.replicas - 1}, or use order: start-first"
+            other_way = "" if self._service.volumes else ", or use order: start-first"
+            hint = f"set parallelism to at most {settings.replicas - 1}{other_way}"
             self._problems.warning("spec.update.outage", message, path, hint)
 
     def check_max_replicas_per_node(self) -> None:
