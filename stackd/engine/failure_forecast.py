@@ -72,7 +72,7 @@ def forecast_node_loss(
     """Predict the state after `node` goes down, or is drained. `store` is modified, and may be the result of a forecast."""
     given: Input = ReportNode(id=node, state=NodeState.DOWN)
     if drain:
-        given = UpdateNode(id=node, availability=Availability.DRAIN, principal=SYSTEM)
+        given = UpdateNode(id=node, availability=Availability.DRAIN, forces_drain=True, principal=SYSTEM)
     return ForecastRun(store, store.view.now, TaskTimings(), seed=b"node loss").run((given,), abandoned)
 
 

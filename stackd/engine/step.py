@@ -35,6 +35,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
+from stackd.engine.orchestrate.member_waits import mark_waiting_peers, record_awaited
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
 from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
@@ -112,6 +113,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         run_stage("revert", partial(revert_failed, draft, dirty))
     run_stage("deadlines", partial(extend_deadlines, draft))
     run_stage("stops", partial(mark_waiting_stops, draft, dirty))
+    run_stage("groups", partial(mark_waiting_peers, draft, dirty))
     guard = _Guard(draft)
     services = list(dirty.services)
     for service_id in services:  # the list grows: dependents are reconciled after their dependency
@@ -336,6 +338,7 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     service = draft.services.get(service_id)
     if service is None:
         return
+    record_awaited(draft, service)
     update_rollout_message(draft, service)
     scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
     slots = SlotSet(draft, service, scope)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -130,6 +131,8 @@ def _may_be_moved(view: View, task: Task) -> bool:
     if service is None or service.frozen or service.settings.drain_start_first:
         return False
     if task.held_since and any(_runs_job(view, one) for one in (service, *view.dependents_of(service))):
+        return False
+    if task.held_since and has_members(view, service):
         return False
     attempts = (one for one in view.transitioning_tasks(service.id) if one.replaces == task.id)
     if service.settings.update.order is UpdateOrder.START_FIRST and any(

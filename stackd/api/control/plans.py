@@ -100,6 +100,8 @@ class NodeLossView(View, frozen=True, kw_only=True):
     quorum: str = ""
     ingress: str = ""
     left_behind: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
+    """For a drain, the missing members that it would wait for, or whose quorum it would risk."""
 
 
 PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)

@@ -49,6 +49,7 @@ from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
 from stackd.engine.admit.commands.environment_keys import change_environment_key
 from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
+from stackd.engine.admit.commands.member_stops import end_holds, hold_copy
 from stackd.engine.admit.commands.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.commands.network_keys import renew_network_keys
 from stackd.engine.admit.commands.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
@@ -87,6 +88,7 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.default_executor import with_default_executors
+from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -291,6 +293,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return move_volumes(draft, dirty, given)
         case RestartVolumeUsers():
             return restart_volume_users(draft, dirty, given)
+        case HoldCopy():
+            return hold_copy(draft, dirty, given)
         case RaiseLevel():
             return raise_level(draft, dirty, given)
         case StageContent():
@@ -453,6 +457,7 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     dirty.mark_all(draft)
     reset_node_states(draft)
     restart_deadlines(draft)
+    end_holds(draft)
     restart_observations(draft)
     stop_attached(draft, dirty)
     if draft.cluster is not None:

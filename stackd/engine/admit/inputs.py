@@ -24,6 +24,7 @@ from stackd.engine.admit.data_inputs import (
     ReportUpkeep,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
+from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
@@ -837,6 +838,7 @@ Input = (
     | RecordRestore
     | ResumeBackups
     | RestartVolumeUsers
+    | HoldCopy
     | PutCertificates
     | MoveVolumes
 )

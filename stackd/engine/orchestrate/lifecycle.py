@@ -23,6 +23,7 @@ import msgspec
 
 from stackd.base.time import Instant, after
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at, restart_old_version
+from stackd.engine.orchestrate.member_waits import members_holding_eviction
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
@@ -106,6 +107,8 @@ def _finish_moves(slots: SlotSet, slot: Slot) -> None:
         runs = is_ready(draft, replacement) and (left is None or due <= draft.now)
         if left is not None and runs:
             slots.stop(left, "the replacement task is running")
+        elif left is not None and members_holding_eviction(draft, slots.service, left):
+            continue
         elif left is not None and 0 < replacement.overlap_until <= draft.now:
             slots.stop(left, "the replacement task did not start in time")
         elif left is not None and _lacks_room(slots, left, replacement):
@@ -133,7 +136,7 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
     draft, service = slots.draft, slots.service
     for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
         reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
-        if task not in slot.live or _stays_for_migration(slots, task, must_leave=bool(reason)) or not reason:
+        if task not in slot.live or _stays_for_others(slots, task, must_leave=bool(reason)) or not reason:
             continue
         if not is_lost(draft, task):
             if any(is_move_replacement(other) and other.replaces == task.id for other in slot.live):
@@ -156,14 +159,15 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
             _replace(own, slot, leaving, reason, evicted=True)
 
 
-def _stays_for_migration(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
-    """Record and return whether a task's eviction waits for a migration."""
+def _stays_for_others(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
+    """Record and return whether a task's eviction waits for a migration, or for a missing member."""
     draft = slots.draft
     attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
-    if attempts or task.held_since:
-        slots.change(task, held_since=eviction_version(draft, task) if attempts else 0)
+    stays = bool(attempts or (must_leave and members_holding_eviction(draft, slots.service, task)))
+    if stays or task.held_since:
+        slots.change(task, held_since=eviction_version(draft, task) if stays else 0)
         draft.wake(next_review(draft, attempts), slots.service.id)
-    return bool(attempts)
+    return stays
 
 
 def _leave_failed_pulls(slots: SlotSet, slot: Slot) -> None:

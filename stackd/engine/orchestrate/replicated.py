@@ -16,6 +16,7 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
 from stackd.engine.state.constraints import spread_values
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
+from stackd.engine.state.groups import is_guarded
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.fitness import Fitness, fitness_of
 
@@ -73,7 +74,12 @@ class _Replica(NamedTuple):
 
 
 def choose_survivors(slots: SlotSet, filled: Sequence[Slot], wanted: int) -> list[Slot]:
-    """Return the `wanted` slots to keep when scaling down: the fittest, spread evenly, with low numbers (semantics 5)."""
+    """Return the `wanted` slots to keep when scaling down: the fittest, spread evenly, with low numbers (semantics 5).
+
+    Members know each other by number, so they keep the lowest.
+    """
+    if is_guarded(slots.draft, slots.service):
+        return sorted(filled, key=lambda slot: slot.key)[:wanted]
     view, preferences = slots.draft, slots.wanted.spec.placement.spread
     replicas = []
     for slot in filled:

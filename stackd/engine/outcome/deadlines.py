@@ -14,6 +14,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
+from stackd.engine.slots.group_turns import find_group_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
@@ -95,9 +96,9 @@ def watch_deadline(draft: Draft, service: Service) -> None:
 
 
 def _update_deadline(view: View, service: Service) -> Instant:
-    """Return the deadline of a service's update, or 0 if it has none, or is only watching its canary or its last tasks."""
+    """Return the deadline of a service's update, or 0 if it has none, awaits a member, or only watches its tasks."""
     rollout = active_rollout(view, service)
-    if rollout is None or rollout.monitor_until or not _allowed_time(view, service):
+    if rollout is None or rollout.monitor_until or rollout.awaited or not _allowed_time(view, service):
         return Instant(0)
     if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
         return Instant(0)
@@ -138,6 +139,8 @@ def _may_still_finish(view: View, awaited: Service) -> bool:
     outcome = view.outcomes.get(awaited.id)
     if outcome is None or outcome.state in UNFINISHED or is_finishing(awaited) or find_data_wait(view, awaited):
         return True
+    if (wait := find_group_wait(view, awaited)) is not None:
+        return not wait.error
     is_meant_to_end = awaited.iteration or spec_of(view, awaited.spec).restart.condition is not RestartCondition.ANY
     return bool(is_meant_to_end and view.ledger.running.count(awaited.id))
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import ServiceId
 from stackd.engine.state.dirty import GLOBAL_MODES
+from stackd.engine.state.groups import peers_of
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import OVERLAY, Service
 from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
@@ -73,7 +74,10 @@ class HostGroups:
         if stack not in self._ties:
             members = self._members(self._view.services_of_stack(stack))
             bridges = sorted({name for _, spec in members for name in self._networks(spec, _BRIDGE)})
-            ties = (*_ties_within(stack, members), *(self._bridges[name] for name in bridges if name in self._bridges))
+            ties = (
+                *_ties_within(self._view, stack, members),
+                *(self._bridges[name] for name in bridges if name in self._bridges),
+            )
             self._ties[stack] = [tie for tie in ties if len(tie.members) > 1]
             for tie in self._ties[stack]:
                 for service, _ in tie.members:
@@ -108,8 +112,12 @@ class HostGroups:
         ]
 
 
-def _ties_within(stack: str, members: Sequence[Member]) -> Iterator[Tie]:
-    yield Tie(TieKind.STACK, stack, [one for one in members if one.service.settings.stays_together])
+def _ties_within(view: View, stack: str, members: Sequence[Member]) -> Iterator[Tie]:
+    yield Tie(
+        TieKind.STACK,
+        stack,
+        [one for one in members if one.service.settings.stays_together and not peers_of(view, one.service)],
+    )
     # Under Swarm's rules, replicas expect a volume on each node, or a folder on a file server.
     local = [one for one in members if one.service.settings.replicas <= 1 or one.spec.lifecycle]
     written = {mount.source for one in local for mount in host_folders(one.spec) if not mount.read_only}

@@ -18,6 +18,7 @@ from stackd.base.time import MINUTE, Duration, Instant
 from stackd.engine.schedule.node_info import BindAddresses, NodeInfo, ReusableResources, shared_addresses
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.state.groups import peers_of
 from stackd.engine.state.ledger import Listener, Usage
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import NOTHING, minus, overlap, unreserved
@@ -41,6 +42,7 @@ class NodeSet:
         self._service_id = ServiceId("")
         self._sharable: BindAddresses = {}
         self._members: Counter[str] = Counter()
+        self._peers: Counter[str] = Counter()
         self._failures: Counter[NodeId] = Counter()
 
     def start_group(self, service: Service, digest: SpecDigest) -> None:
@@ -57,6 +59,8 @@ class NodeSet:
         self._members.subtract(
             task.node_id for task in view.transitioning_tasks(service.id) if replaces_in_place(view, service, task)
         )
+        self._peers = Counter(node for one in peers_of(view, service) for node in view.ledger.live_tasks_by_node(one.id))
+        self._members.update(self._peers)  # the services of a group are spread like the replicas of one
 
     # The NodeProvider interface, used by `place`.
 
@@ -111,7 +115,7 @@ class NodeSet:
             tasks_total=used.live,
             tasks_of_service=members,
             recent_failures=self._failures[node_id],
-            slots_of_service=members,
+            slots_of_service=members - self._peers[node_id],
             stopping=used.stopping,
         )
 

@@ -16,6 +16,7 @@ from stackd.engine.schedule.filters import applicable_filters, first_failed_filt
 from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
+from stackd.engine.slots.members import members_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
@@ -26,6 +27,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.update.rule import spare_members
 from stackd.spec.stack import ServiceMode
 
 NODE_READY_DELAY = Duration(30 * SECOND)
@@ -82,6 +84,7 @@ def _can_rebalance(draft: Draft, service: Service) -> bool:
         and not service.removing
         and not service.frozen
         and active_rollout(draft, service) is None
+        and spare_members(members_of(draft, service)) > 0
     )
 
 

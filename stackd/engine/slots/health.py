@@ -20,6 +20,7 @@ from stackd.base.time import SECOND
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
+from stackd.engine.slots.members import describe_override, describe_wait
 from stackd.engine.slots.readiness import consecutive_failures, ready_at, stable_at
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
@@ -83,10 +84,12 @@ class ServiceCondition(NamedTuple):
     what: str
     why: str = ""
     task: Task | None = None
+    wait: str = ""
+    """What the service's update waits for in addition."""
 
     @property
     def message(self) -> str:
-        return f"{self.what}: {self.why}" if self.why else self.what
+        return "; ".join(filter(None, (self.wait, f"{self.what}: {self.why}" if self.why else self.what)))
 
 
 class _LazyCondition(NamedTuple):
@@ -150,6 +153,9 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         conditions += [one for one in _slot_conditions(view, stable_version(service), scope) if one.health == DEGRADED]
     worst = next((condition for condition in conditions if condition.health == FAILED), None)
     worst = worst or next((condition for condition in conditions if condition.health == DEGRADED), None)
+    if rollout is not None and rollout.state in ACTIVE and rollout.awaited:
+        wait = f"the update is {describe_wait(rollout.awaited)}; {describe_override(view, service, len(rollout.awaited))}"
+        return worst.resolve()._replace(wait=wait) if worst else ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, wait)
     if worst is None and rollout is not None and rollout.state in ACTIVE:
         stop = next((condition for condition in conditions if condition.is_stop), None)
         return ServiceCondition(
@@ -168,7 +174,7 @@ def _dependency_condition(view: View, service: Service) -> ServiceCondition | No
         return (
             ServiceCondition(PROGRESSING, ConditionKind.TURN, "update is about to start") if service.next is not None else None
         )
-    if (own := found[0]).service.id == service.id and not own.is_running_job:  # a snapshot or a restore
+    if (own := found[0]).service.id == service.id and not own.is_running_job:  # a snapshot, a restore or its group
         return ServiceCondition(FAILED if own.error else PROGRESSING, ConditionKind.TURN, own.why, own.error)
     roots = [one for one in found if not update_blockers(view, one.service)] or found
     for one in (one for one in roots if not one.is_running_job):
@@ -293,7 +299,7 @@ def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slo
     clean = [task for task in live if wanted.is_up_to_date(task)]
     running = [task for task in clean if view.status_of(task.id).state is TaskState.RUNNING]
     if running and view.status_of(running[0].id).failed_check:
-        name, why = task_name(service, running[0]), "its health check fails, and `dialect: compose` leaves it running"
+        name, why = task_name(service, running[0]), "its health check fails, and it is left running"
         return _LazyCondition(DEGRADED, lambda: f"{name} is unhealthy", ConditionKind.FAILING, running[0], lambda: why)
     if running and len(live) == 1:
         return _unstable_condition(view, service, slot, running[0])

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from stackd.base.time import Instant
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
+from stackd.engine.slots.group_turns import find_group_wait, peers_awaiting
 from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.readiness import healthy_at
@@ -44,7 +45,7 @@ class UpdateBlocker(NamedTuple):
     progress: tuple[int, int] | None = None
     """The numbers of tasks that meet the condition, and that must."""
     error: str = ""
-    """The failure of the snapshot or restore that a service waits for. `service` is then the waiting one."""
+    """The failure of the snapshot, restore or group that a service waits for. `service` is then the waiting one."""
 
     @property
     def why(self) -> str:
@@ -68,7 +69,9 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         return list(_running_jobs(view, [service]))  # its dependencies hold up its tasks afterwards
     if service.next is not None:
         users = migrations_using(view, service, service.next.spec_version)
-        return [*_data_blockers(view, service), *_running_jobs(view, users), *_dependency_blockers(view, service)]
+        peers = peers_awaiting(view, service)
+        needed = (one for one in _dependency_blockers(view, service) if one.service not in peers)
+        return [*_data_blockers(view, service), *_running_jobs(view, users), *needed] or list(_group_blockers(view, service))
     if has_started(view, service):
         return [UpdateBlocker(one, f"waits until {one.name} has restarted") for one in restarting_dependencies(view, service)]
     is_new = service.previous is None or bool(service.iteration)
@@ -83,6 +86,11 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
 
 def _data_blockers(view: View, service: Service) -> Iterator[UpdateBlocker]:
     if (wait := find_data_wait(view, service)) is not None:
+        yield UpdateBlocker(service, wait.condition, error=wait.error)
+
+
+def _group_blockers(view: View, service: Service) -> Iterator[UpdateBlocker]:
+    if (wait := find_group_wait(view, service)) is not None:
         yield UpdateBlocker(service, wait.condition, error=wait.error)
 
 

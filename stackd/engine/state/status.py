@@ -183,6 +183,8 @@ class Rollout(Record, tag="rollout"):
     """The last time at which the loss of a node restarted the progress deadline (`outcome.deadlines`)."""
     failed_before_start: Annotated[bool, since(8)] = False
     """True if it has failed only because nodes couldn't prepare its tasks (`admit.commands.retries`)."""
+    awaited: Annotated[tuple[str, ...], since(8)] = ()
+    """The names of the missing members that it waits for. It has no deadline meanwhile."""
 
     @property
     def key(self) -> str:
@@ -256,6 +258,8 @@ class Volume(Record, tag="volume"):
     target: Annotated[str, since(8)] = ""
     abandoned_by: Annotated[Holder | None, since(8)] = None
     started_empty: Annotated[bool, since(8)] = False
+    holds: Annotated[tuple[int, ...], since(8)] = ()
+    """The tokens of the backups and moves that may pause or stop the member that uses it, which then counts as missing."""
 
     @property
     def key(self) -> str:

@@ -1,7 +1,8 @@
 """The rule for stopping a task, computed in each pass from the replicas that serve now (design/062).
 
 A ready task may be stopped only if at most `parallelism` replicas are missing afterwards. With start-first, its successor must
-be ready and its version proven. With stop-first, only the first batch goes before the proof.
+be ready and its version proven. With stop-first, only the first batch goes before the proof. Among members, drains,
+moves and backups obey it too, and those without a node count as missing (design/070).
 """
 
 from __future__ import annotations
@@ -10,9 +11,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from stackd.base.time import after
+from stackd.engine.slots.members import Member, Members, members_of
 from stackd.engine.slots.readiness import is_ready, is_stable, monitor_end, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.view import View
 from stackd.engine.update.fitness import Fitness
@@ -44,6 +47,19 @@ def spare_replicas(view: View, replicas: Iterable[Replica], parallelism: int) ->
     return (parallelism or REPLICAS_MAX) - sum(is_missing(view, one) for one in replicas)
 
 
+def spare_members(members: Members) -> int:
+    """Return how many more members of a replicated system may be missing."""
+    return members.parallelism - len(members.missing)
+
+
+def awaited_members(members: Members, tasks: Iterable[Task]) -> list[Member]:
+    """Return the other missing members, if they are too many for these tasks to stop. Broken members always may."""
+    stopping = {task.id for task in tasks}
+    own = {one.name for one in members.all if any(task.id in stopping for task in one.serving)}
+    others = [one for one in members.missing if one.name not in own]
+    return others if own and len(others) + len(own) > members.parallelism else []
+
+
 def may_take_over(slots: SlotSet, replica: Replica, *, is_proven: bool) -> bool:
     """Return True if a replica's new task ends its turn now, and any old task beside it may stop."""
     if not is_proven or replica.new is None or replica.phase is not Phase.WATCHED or not replica.is_switching:
@@ -65,4 +81,5 @@ def allowance_of(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], 
     due = [max(monitor_end(draft, service, at), after(at, update_config_of(service, rollout).delay_ns)) for at in starts if at]
     for at in (*delays, *due):
         draft.wake(at, service.id)
-    return Allowance(spare_replicas(draft, replicas, parallelism), parallelism - taken, sum(at <= draft.now for at in due))
+    stops = min(spare_replicas(draft, replicas, parallelism), spare_members(members_of(draft, service)))
+    return Allowance(stops, parallelism - taken, sum(at <= draft.now for at in due))

@@ -14,6 +14,7 @@ from stackd.base.ids import ServiceId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
+from stackd.engine.failure_forecast import working_tasks
 from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
@@ -22,7 +23,6 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
-from stackd.engine.state.task_state import TaskState
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.deploy.moved_tags import left_behind_warnings, moved_tag_warnings, moved_tags
@@ -41,6 +41,7 @@ from stackd.manager.views.canaries import describe_planned_canary
 from stackd.manager.views.host_groups import placement_warnings
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
+from stackd.manager.views.members import member_warnings
 from stackd.manager.views.runs import planned_times
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
@@ -126,6 +127,7 @@ def make_plan(
             *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, after, {one.stack for one in changed.values()}),
+            *member_warnings(before, after, list(changed)),
             *losses,
         ),
         replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),
@@ -246,8 +248,7 @@ def _service_plan(
 
 def _lowest(before: View, result: Forecast, service: Service) -> int:
     """Return the service's minimum number of running tasks during the rollout, or the current number if nothing changes."""
-    running = sum(before.status_of(task.id).state is TaskState.RUNNING for task in before.tasks_of_service(service.id))
-    return result.lowest.get(service.id, running)
+    return result.lowest.get(service.id, working_tasks(before, service.id))
 
 
 def _blocked(result: Forecast, service: Service) -> str:

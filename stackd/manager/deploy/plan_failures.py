@@ -17,14 +17,17 @@ from stackd.engine.slots.health import service_health
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.store import Store
+from stackd.engine.state.task_data import kept_volumes
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.host_groups import data_left_behind
+from stackd.manager.views.members import drain_warnings
 from stackd.manager.views.replica_counts import desired_task_count
-from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateConfig, UpdateOrder, WhenLost
+from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateOrder, WhenLost
 
 MAX_LOSS_NODES = 20
 MAX_LOSS_TASKS = 40_000
@@ -54,16 +57,19 @@ def crash_outcomes(before: Store, inputs: Sequence[Input], after: View, abandone
         wanted = desired_task_count(after, service)
         if left < min(wanted, working_tasks(before.view, service.id)) and (row := after.specs.get(service.spec)) is not None:
             found[service.name] = (
-                f"{left} of {wanted} tasks run until an operator intervenes; {_remedy(service.settings.update, row.spec)}"
+                f"{left} of {wanted} tasks run until an operator intervenes; {_remedy(after, service, row.spec)}"
             )
     return found
 
 
-def _remedy(update: UpdateConfig, spec: TaskSpec) -> str:
+def _remedy(view: View, service: Service, spec: TaskSpec) -> str:
     """Name the settings under `deploy.update_config` that would keep a service's tasks running if its release crashed."""
+    update = service.settings.update
     needed = ["`failure_action: rollback`"] if update.failure_action is not FailureAction.ROLLBACK else []
     needed += ["`max_failure_ratio: 0`"] if update.max_failure_ratio else []
     restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore the tasks"
+    if persistent_volumes(spec) or writable_folders(spec) or kept_volumes(view, service, spec):
+        return restore  # with start-first, two tasks would write to the data
     missing = ["`order: start-first`"] if update.order is not UpdateOrder.START_FIRST else []
     missing += ["a healthcheck"] if not has_health_check(spec) else []
     return f"{restore}, and {' with '.join(missing)} would keep them running" if missing else restore
@@ -77,7 +83,12 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
     after = _without_node(state, node, abandoned, drain=drain)
     left_behind = data_left_behind(view, after, view.tasks_of_node(node))
     if drain:
-        return NodeLossView(node=name, services=_shortfalls_in(view, after, node, drain=True), left_behind=left_behind)
+        return NodeLossView(
+            node=name,
+            services=_shortfalls_in(view, after, node, drain=True),
+            left_behind=left_behind,
+            members=tuple(drain_warnings(view, node)),
+        )
     quorum = _quorum_loss(view, node)
     return NodeLossView(
         node=name,

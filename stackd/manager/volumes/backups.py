@@ -50,6 +50,7 @@ from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.choice import Choice
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import own_snapshots, pointer_of, snapshot_tags
+from stackd.manager.volumes.member_holds import MemberHold
 from stackd.manager.volumes.owners import is_trial
 from stackd.manager.volumes.targets import unseal_target
 
@@ -169,7 +170,10 @@ class VolumeBackups:
         try:
             made: BackupResult | None = None
             reports = self.operations(copy.node_id).run(self.unseal(target), operation)
-            async with aclosing(reports):
+            async with aclosing(MemberHold(self._view, self._command, copy, is_backup=True)) as hold, aclosing(reports):
+                if stops or not before:  # a dump needs no pause
+                    async for reason in hold.wait():
+                        yield reason
                 async for report in reports:
                     await self._stop_users(report, copy.name, copy.node_id, "its volume is being backed up", principal)
                     if report.step:

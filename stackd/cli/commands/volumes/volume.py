@@ -192,7 +192,7 @@ def _poll_services(daemon: Daemon, name: str) -> PollResult:
 
 
 def _print_step(invocation: Invocation, step: str) -> None:
-    if step and invocation.live:
+    if step and (invocation.live or step.startswith("waiting")):
         click.echo(step, err=True)
 
 

@@ -245,17 +245,17 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
         if service.one_off is not None:
             end_run(draft, dirty, service, reason)
             continue
-        if active_rollout(draft, service) is not None:
+        if (rollout := active_rollout(draft, service)) is not None and not rollout.awaited:
             raise Refusal(
                 "volume.rollout", f"service {service.name} is being updated", "try again when the update has finished"
             )
         slots = SlotSet(draft, service, affected[service_id])
         for slot in slots.in_scope():
             restarts: tuple[Instant, ...] = ()
-            version = slots  # a paused update must not spread
-            for task in list(slot.live):
+            version = slots  # a paused or waiting update must not spread
+            for task in slot.live[::-1]:
                 slots.stop(task, reason)
-                restarts, version = task.restarts, for_successor(slots, task, is_moving=False)
+                restarts, version = task.restarts, for_successor(slots, task, is_moving=True)
             slots.start(version.create_task(slot.key, reason, held=True, restarts=restarts), reason)
         dirty.mark([service_id])
         restarted.append(service)

@@ -10,6 +10,7 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
+from stackd.engine.admit.commands.member_stops import check_drain
 from stackd.engine.admit.commands.nodes import delete_node
 from stackd.engine.admit.inputs import AdmitNode, Applied, LeaveCluster, ReportManagers, UpdateNode
 from stackd.engine.admit.refusal import Refusal
@@ -45,6 +46,8 @@ def update_node(draft: Draft, dirty: Dirty, given: UpdateNode) -> Applied:
         if given.role is Role.WORKER:
             _check_not_last(draft, node)
         changed = msgspec.structs.replace(changed, role=given.role)
+    if changed.availability is Availability.DRAIN is not node.availability and not changed.is_drain_forced:
+        check_drain(draft, node.id)
     if changed == node:
         return Applied(changed=False, version=node.version)
     draft.put(msgspec.structs.replace(changed, version=draft.next_version))

@@ -14,19 +14,24 @@ from stackd.engine.slots.job_attempts import migrations_using, next_review, runn
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.groups import peers_of
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
 from stackd.engine.state.values import SYSTEM, NextVersion
 
 
 def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
-    """Return True if a new version of a service may have to wait for its dependencies.
+    """Return True if a new version of a service may have to wait for its dependencies or its group.
 
     A change that replaces no tasks never waits. Jobs and services without tasks take the new version at once, because they wait
     before starting tasks anyway (`slots.dependencies`).
     """
     if version.spec == service.spec or service.frozen or service.settings.mode in JOB_MODES or draft.level < UPDATE_ORDER_LEVEL:
         return False
-    return has_ordered_updates(version.settings) and has_started(draft, service)
+    # This deployment may add the peers later. A group with the service's own name, as `defaults` gives, usually has none.
+    may_have_peers = version.settings.update_group not in ("", service.name.removeprefix(f"{service.stack}_"))
+    return (has_ordered_updates(version.settings) or may_have_peers or bool(peers_of(draft, service))) and has_started(
+        draft, service
+    )
 
 
 def would_interrupt_job(draft: Draft, service: Service, version: NextVersion, *, is_protected: bool) -> bool:

@@ -1,0 +1,220 @@
+"""Members stop in turn, as the replicas of one service and as the services of a group (design/070)."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import MINUTE, SECOND
+from stackd.engine.admit.hold_inputs import HoldCopy
+from stackd.engine.admit.inputs import ForceUpdate, Rejected, RestartVolumeUsers, UpdateNode
+from stackd.engine.forecast import forecast
+from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Availability
+from stackd.manager.views.members import drain_warnings, member_problems, member_warnings
+from stackd.spec.stack import ContainerSpec, Dependency, DependencyCondition, FailureAction, Mount, MountType, UpdateConfig
+from tests.support.builders.engine import CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+
+
+def with_volume(image, name):
+    mount = Mount(type=MountType.VOLUME, source=name, target="/data")
+    return replace(a_spec(), container=ContainerSpec(image=image, mounts=(mount,)))
+
+
+class Database(ToyCluster):
+    """Members in one of the forms that a file can have. `fewest` is the lowest number that has served since the start."""
+
+    def __init__(self, form, nodes=3, **options):
+        self.form, self.fewest = form, 0
+        super().__init__(nodes)
+        self.release("v1", **options)
+        self.settle()
+        self.fewest = len(self.serving())
+
+    def definitions(self, image, replicas=3, **update):
+        form, config = self.form, UpdateConfig(monitor_ns=SECOND, **update)
+        wanted = settings(update=config, update_group="db" if form in ("plain", "numbered", "chained") else "")
+        if form in ("slots", "plain", "old"):
+            return [
+                (
+                    "db",
+                    with_volume(image, "data-{{.Task.Slot}}" if form == "slots" else "data"),
+                    replace(wanted, replicas=replicas),
+                )
+            ]
+        first = (Dependency(service="db-1", condition=DependencyCondition.HEALTHY),) * (form == "chained")
+        return [
+            (f"db-{one}", with_volume(image, f"data-{one}"), replace(wanted, depends_on=first * (one > 1))) for one in (1, 2, 3)
+        ]
+
+    def release(self, image, **options):
+        self.deploy(*self.definitions(image, **options))
+
+    def _decide(self, inputs):
+        decision = super()._decide(inputs)
+        self.fewest = min(self.fewest, len(self.serving()))
+        return decision
+
+    def serving(self):
+        live = (task for row in self.services() for task in self.live(row.name) if task.node_id in self.alive)
+        return [
+            task for task in live if self.state(task) is TaskState.RUNNING and not self.view.status_of(task.id).failed_check
+        ]
+
+    def versions(self):
+        return sorted(map(self._image, self.serving()))
+
+    def set_drained(self, node, **options):
+        return self.submit(UpdateNode(id=f"node{node}", availability=Availability.DRAIN, principal=TEST_USER, **options))
+
+    def hold(self, node, **options):
+        copy = self.view.volumes_on(f"node{node}")[0]
+        return not isinstance(self.submit(HoldCopy(name=copy.name, node=copy.node_id, **options)), Rejected)
+
+
+@pytest.fixture(params=["slots", "plain", "numbered", "chained"])
+def db(request):
+    return Database(request.param)
+
+
+def test_release_and_restart_take_one_member_at_a_time(db):
+    db.release("v2")
+    db.settle()
+    before = db.serving()
+    db.submit(*(ForceUpdate(name=row.name, principal=TEST_USER) for row in db.services()))
+    db.settle()
+    assert (db.versions(), db.fewest) == (["v2"] * 3, 2)
+    assert not set(before) & set(db.serving())
+
+
+def test_release_waits_for_a_dead_host_beyond_its_deadline(db):
+    db.crash(3)
+    db.release("v2")
+    db.rounds(12, 5 * MINUTE)
+    db.new_leader()
+    assert db.versions() == ["v1", "v1"]
+    assert all(one.state is not OutcomeState.FAILED for one in db.view.outcomes.values())
+    assert "waiting until shop_db" in db.health(db.services()[0].name).message
+    assert "parallelism" in next(member_problems(db.view)).next
+    db.recover(3)
+    db.settle()
+    assert (db.versions(), db.fewest) == (["v2"] * 3, 2)
+
+
+def test_larger_parallelism_ends_the_wait(db):
+    db.crash(3)
+    db.release("v2")
+    db.rounds(5)
+    db.release("v2", parallelism=2)
+    db.until(lambda: db.versions() == ["v2", "v2"])
+    assert db.fewest == 1
+
+
+@pytest.mark.parametrize("image", [CRASHING, FLAPPING])
+@pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
+def test_bad_release_stops_at_the_first_member_and_its_fix_arrives(db, image, action):
+    db.release(image, failure_action=action)
+    db.rounds(25)
+    assert len({(task.service_id, task.slot) for task in db.view.tasks.values() if db.view.status_of(task.id).has_failed}) == 1
+    assert all(row.finished_at for row in db.view.revisions.values())
+    db.release("v2")
+    db.settle()
+    assert (db.versions(), db.fewest) == (["v2"] * 3, 2)
+
+
+def test_fix_reaches_a_broken_member_while_another_is_lost(db):
+    db.crash(3)
+    db.report(db.serving()[1], TaskState.RUNNING, failed_check="no")
+    db.release("v2")
+    db.rounds(30)
+    assert db.versions() == ["v1", "v2"]
+
+
+def test_drain_waits_for_the_previous_member(db):
+    db.drain(2)
+    db.rounds(3)
+    assert "waiting until" in next(drain_warnings(db.view, "node3"))
+    db.drain(3)
+    db.rounds(5)
+    assert "--force host3" in next(member_problems(db.view)).next
+    db.drain(2, Availability.ACTIVE)
+    db.until(lambda: {task.node_id for task in db.serving()} == {"node1", "node2"})
+    assert db.fewest == 2
+    db.set_drained(2, forces_drain=True)
+    assert db.fewest == 1
+
+
+@pytest.mark.parametrize("form", ["slots", "numbered"])
+def test_drain_of_two_members_is_refused(form):
+    db = Database(form, nodes=2)
+    assert db.set_drained(1).code == "node.drain.members"
+    assert db.fewest == 3
+    assert "all have their data on host1" in next(member_warnings(db.view, db.view, [db.services()[0].name])).message
+
+
+def test_tasks_that_share_a_copy_are_drained_together():
+    db = Database("plain", replicas=4)
+    db.drain(1)
+    assert {task.node_id for task in db.serving()} == {"node2", "node3"}
+
+
+def test_backups_take_turns_with_each_other_and_with_drains(db):
+    assert db.hold(1, is_backup=True)
+    assert not db.hold(2, is_backup=True)
+    db.drain(2)
+    assert db.fewest == 3
+    db.hold(1, is_held=False)
+    assert db.fewest == 2
+    assert not db.hold(3, is_backup=True)
+    db.round(11 * MINUTE)
+    assert db.hold(3, is_backup=True)
+    db.new_leader()
+    assert not any(copy.holds for copy in db.view.volumes.values())
+
+
+def test_lost_member_holds_up_a_move_but_no_backup(db):
+    db.crash(3)
+    db.release("v2")
+    db.rounds(5)
+    assert not db.hold(1)
+    assert db.hold(1, is_backup=True)
+    stop = RestartVolumeUsers(name=db.view.volumes_on("node1")[0].name, node="node1", reason="backup", principal=TEST_USER)
+    assert not isinstance(db.submit(stop), Rejected)
+
+
+def test_members_scale_down_from_the_highest_slot():
+    db = Database("slots")
+    db.drain(1)
+    db.release("v1", replicas=2)
+    assert [task.slot for task in db.live("shop_db")] == [1, 2]
+
+
+def test_old_file_is_warned_instead_and_its_forecast_omits_the_dead_host():
+    db = Database("old")
+    db.crash(3)
+    deployment = db.deployment(*db.definitions("v2"))
+    result = forecast(db.store.fork(), [deployment], db.now)
+    assert list(result.lowest.values()) == [1]
+    assert max(result.settled_after.values()) < MINUTE
+    assert "may lose its quorum" in next(member_warnings(db.view, result.view, ["shop_db"])).message
+    assert "may lose its quorum" in next(drain_warnings(db.view, "node2"))
+    db.drain(2)
+    assert db.fewest == 1
+
+
+def test_numbered_services_without_a_group_restart_together_after_a_suggestion():
+    db = Database("ungrouped")
+    before = db.store.freeze().view
+    db.release("v2")
+    (warning,) = member_warnings(before, db.view, [row.name for row in db.services()])
+    assert "`x-stackd.update.group: db`" in warning.hint
+    db.settle()
+    assert db.fewest == 0
+
+
+def test_group_is_spread_even_onto_a_busy_node():
+    db = ToyCluster(1)
+    db.deploy(("web", a_spec(), settings(4)), stack="other")
+    db.join(2)
+    together = settings(update_group="db", stays_together=True)
+    db.deploy(*((name, with_volume("v1", name), together) for name in "ab"))
+    assert {db.live(f"shop_{name}")[0].node_id for name in "ab"} == {"node1", "node2"}
