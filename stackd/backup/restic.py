@@ -29,6 +29,7 @@ from stackd.backup.snapshots import Snapshot, short_id
 from stackd.base.errors import Retry, StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
+from stackd.util import oom_score
 from stackd.util.syscalls import memfd_create
 
 RESTIC = "restic"
@@ -355,6 +356,7 @@ class Restic:
             start_new_session=True,
             limit=_LINE_BYTES,
         )
+        oom_score.expose(process.pid)
         activity = Activity(process.pid)
         output = asyncio.create_task(_read_output(process, activity, on_progress, on_stderr), name="restic's output")
         try:

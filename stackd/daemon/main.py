@@ -48,6 +48,7 @@ from stackd.daemon.systemd_watchdog import feed_watchdog
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
+from stackd.util import oom_score
 from stackd.util.imports import import_in_thread
 
 if TYPE_CHECKING:
@@ -298,6 +299,7 @@ a large state reach the oldest generation, and cause collections of the whole st
 
 def _set_up_process(options: UpOptions) -> None:
     use_one_arena()
+    oom_score.protect(os.getpid())
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(GC_ALLOCATIONS)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -19,6 +19,7 @@ from stackd.base.errors import Retry, StackdError
 from stackd.base.truncation import truncate_middle
 from stackd.gitops.credentials import CredentialFiles, Credentials
 from stackd.gitops.remote import Remote
+from stackd.util import oom_score
 
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
 """Maximum output of one git command, enough to list a tree of several hundred thousand files."""
@@ -79,6 +80,7 @@ class GitCommand:
         Raises StackdError `source.git.*` or `source.too_large`.
         """
         process = await self._start(["git", *options, *arguments])
+        oom_score.expose(process.pid)
         if file_limit_bytes is not None:
             with contextlib.suppress(ProcessLookupError):  # the process has already exited
                 # The child processes that write files start later and inherit the limit.

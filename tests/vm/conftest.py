@@ -44,7 +44,8 @@ def lab(request, package, tmp_path_factory):
         image.build(package)
     try:
         create_network()
-        guests[0].power_on()
+        if not all("small_server" in item.fixturenames for item in request.session.items):
+            guests[0].power_on()
         if any("worker" in item.fixturenames for item in request.session.items):
             guests[1].power_on()
         yield Lab(*guests, tmp_path_factory.mktemp("lab"))

@@ -79,7 +79,7 @@ class Guest:
         self._sockets = Path("/run", f"{NAMESPACE}-{number}")  # the path of a socket must be short
         self._cli_environment = {"STACKD_HOST": f"unix://{self._sockets}/api"}
 
-    def power_on(self) -> None:
+    def power_on(self, memory_mib: int = 2048) -> None:
         """Start the emulator, unless it is running. Doesn't wait for the boot."""
         if self._pid():
             return
@@ -93,7 +93,7 @@ class Guest:
             "-accel": "tcg",
             "-machine": "q35",
             "-cpu": "Nehalem",  # has what Python's wheels need, and no vector instructions that are slow to emulate
-            "-m": "2048",
+            "-m": str(memory_mib),
             "-display": "none",
             "-kernel": self._image.kernel,
             "-initrd": self._image.initrd,

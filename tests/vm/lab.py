@@ -48,9 +48,9 @@ class Lab:
         self.worker = worker
         self._scratch = scratch
 
-    def start_manager(self) -> None:
+    def start_manager(self, executor: str = "process") -> None:
         """Make node1 a cluster of its own that has the test image."""
-        self._install(self.manager, "--executor process")
+        self._install(self.manager, f"--executor {executor}")
         if not self._has_node(self.manager):
             self.manager.stackd("cluster", "init", "--advertise-addr", self.manager.address)
         if IMAGE not in self.manager.stackd("image", "ls"):

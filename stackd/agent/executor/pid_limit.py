@@ -1,10 +1,46 @@
-"""Detects that the host has reached its process limit."""
+"""Divides the host's processes and threads so that stackd keeps room to fork, and detects that none are left."""
 
 from __future__ import annotations
 
+import resource
 import threading
+from pathlib import Path
 
+from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.engine.state.values import NodeCondition
+
+TASK_PERCENT = 15
+"""The share of a task that sets no limit. It is what systemd gives a service."""
+
+TASK_MIN = 1024
+
+WORKLOAD_PERCENT = 80
+"""The share of all tasks together."""
+
+_KERNEL_LIMITS = (Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max"))
+_HIGHEST = 1 << 22
+
+
+def default_process_limit(running: int = 0) -> int:
+    """Return the limit of a task that sets none. One that already has `running` threads keeps room to double them."""
+    return max(_lowest(*_KERNEL_LIMITS) * TASK_PERCENT // 100, TASK_MIN, 2 * running)
+
+
+def workload_process_limit(cgroup: Path) -> int:
+    """Return the limit for all tasks together, if they share `cgroup` with the daemon."""
+    return _lowest(*_KERNEL_LIMITS, cgroup / "pids.max") * WORKLOAD_PERCENT // 100
+
+
+def workload_rlimit() -> tuple[int, int, int]:
+    """Return RLIMIT_NPROC with its soft and hard value for tasks that run as the daemon's user, and so share its allowance."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NPROC)
+    allowed = min(_lowest(*_KERNEL_LIMITS), _HIGHEST if soft == resource.RLIM_INFINITY else soft)
+    return resource.RLIMIT_NPROC, allowed * WORKLOAD_PERCENT // 100, hard
+
+
+def _lowest(*files: Path) -> int:
+    values = (read_kernel_file(str(file)).strip() for file in files)
+    return min((int(value) for value in values if value.isdigit()), default=_HIGHEST)
 
 
 def check_process_limit() -> NodeCondition | None:

@@ -1,4 +1,4 @@
-"""Resource usage of a task, read from /proc because a task without limits has no cgroup."""
+"""Resource usage of a task, read from /proc because not every host gives it a cgroup that accounts for everything."""
 
 from __future__ import annotations
 
@@ -161,6 +161,20 @@ def _networks(process: Path) -> Iterator[tuple[str, dict[str, int]]]:
         name, _, numbers = line.strip().partition(":")
         if name != "lo":
             yield name, {column: int(number) for column, number in zip(_COLUMNS, numbers.split(), strict=False) if column}
+
+
+def container_cgroups(membership: str, container_id: str, root: str) -> dict[str, str]:
+    """Return a container's cgroup directory for each controller, given /proc/PID/cgroup. The result is empty if the process
+    isn't in that container, as when the Docker Engine is on another host.
+    """
+    found: dict[str, str] = {}
+    for line in membership.splitlines():
+        _, controllers, path = line.split(":", 2)
+        above, is_inside, below = path.partition(container_id)
+        if is_inside:
+            own = above + container_id + below.partition("/")[0]  # a container may have cgroups below its own
+            found |= {name: f"{root}/{name}{own}" for name in controllers.split(",")}
+    return found
 
 
 def read_kernel_file(path: Path | str) -> str:

@@ -99,6 +99,8 @@ class TaskRecord(Record):
     resolver: ResolverRecord | None = None
     relayed: tuple[PortRecord, ...] | None = None
     engine: EngineRecord | None = None
+    is_confined: bool = False
+    """False for a task from before 1.2, until `process.older_tasks` has given it a cgroup and its rank."""
 
 
 _decode_record = decoder(TaskRecord).decode

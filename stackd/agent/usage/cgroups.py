@@ -15,20 +15,6 @@ _UNIFIED = ""
 """The name of the cgroup v2 hierarchy in /proc/PID/cgroup."""
 
 
-def container_cgroups(membership: str, container_id: str, root: str) -> dict[str, str]:
-    """Return a container's cgroup directory for each controller, given /proc/PID/cgroup. The result is empty if the process
-    isn't in that container, as when the Docker Engine is on another host.
-    """
-    found: dict[str, str] = {}
-    for line in membership.splitlines():
-        _, controllers, path = line.split(":", 2)
-        above, is_inside, below = path.partition(container_id)
-        if is_inside:
-            own = above + container_id + below.partition("/")[0]  # a container may have cgroups below its own
-            found |= {name: f"{root}/{name}{own}" for name in controllers.split(",")}
-    return found
-
-
 def read_counters(task_id: TaskId, cgroups: Mapping[str, str]) -> TaskCounters | None:
     """Return a container's usage except that of the network, or None if its cgroups don't account for CPU time and memory.
     As in `docker stats`, memory excludes the inactive page cache.

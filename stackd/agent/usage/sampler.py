@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.agent.executor.proc_stats import PROC, ProcessTable, proportional_memory, read_kernel_file
-from stackd.agent.usage.cgroups import container_cgroups, read_counters
+from stackd.agent.executor.proc_stats import PROC, ProcessTable, container_cgroups, proportional_memory, read_kernel_file
+from stackd.agent.usage.cgroups import read_counters
 from stackd.api.agent.usage import TaskCounters, UsageReport
 from stackd.engine.state.status import TaskStatus
 

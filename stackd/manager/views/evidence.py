@@ -16,7 +16,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import RAISE_MEMORY_LIMIT
+from stackd.manager.views.hints import RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
 from stackd.manager.views.ports import UNSERVED_PORT, advice_on_ports
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
@@ -70,7 +70,7 @@ def with_evidence(view: View, problem: ProblemView, task: Task | None) -> Proble
     return replace(
         problem,
         why=f"{problem.why} ({note})".lstrip() if note else problem.why,
-        next=RAISE_MEMORY_LIMIT if limit else problem.next,
+        next=RAISE_MEMORY_LIMIT if limit else SET_MEMORY_LIMIT if status.oom_kills else problem.next,
         evidence=output_of(status),
         task=task_name(view, problem.subject, task),
         exit_code=status.exit_code,

@@ -37,6 +37,10 @@ BROKEN_CREDENTIALS = _advice(
 
 RAISE_MEMORY_LIMIT = "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use"
 
+SET_MEMORY_LIMIT = (
+    "find the largest services with `stackd stats`, and set their `deploy.resources.limits.memory`, or add memory"
+)
+
 ADVICE = (
     _advice(
         r"disk has no room|no room on the host's disk|no space left|not enough disk space",

@@ -12,6 +12,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.views.hints import SET_MEMORY_LIMIT
 from stackd.manager.views.problems import KNOW
 
 SHOWN_FOR_NS = 3600 * SECOND
@@ -40,7 +41,11 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 what=f"{service.name} has run out of memory",
                 why=f"the kernel has killed {sum(status.oom_kills for status in statuses)} of its processes",
                 since=rfc3339(latest.oom_killed_at),
-                effect=f"its memory limit is {format_binary_size(limit)}" if limit else "",
+                effect=f"its memory limit is {format_binary_size(limit)}"
+                if limit
+                else "it has no limit, and its node's memory was used up",
                 memory_limit_bytes=limit,
-                next=f"check its usage with `stackd stats {service.name}`, and raise deploy.resources.limits.memory",
+                next=f"check its usage with `stackd stats {service.name}`, and raise deploy.resources.limits.memory"
+                if limit
+                else SET_MEMORY_LIMIT,
             )

@@ -12,6 +12,7 @@ from stackd.agent.executor.base import (
     check_executor,
 )
 from stackd.agent.executor.docker import start_gate
+from stackd.agent.executor.docker.confinement import with_default_limits
 from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import (
@@ -70,6 +71,8 @@ class ContainerCreation:
                 files = (*files, *await asyncio.to_thread(self._host.container_networks.create_start_gate, context))
         joined = await (self._owner_network() if context.spec.network_of else self._host.networks.join(context))
         body = create_body(context, self._host.data_id, files, joined)
+        if self._engine.data_root:  # the engine runs on this host
+            body = with_default_limits(body)
         if engine_network is not None and context.spec.ports:
             body = with_shared_ports(
                 body,

@@ -21,6 +21,7 @@ from stackd.agent.executor.docker.adoption.foreign_containers import ForeignCont
 from stackd.agent.executor.docker.adoption.records import AdoptionStore
 from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.attached_containers import AttachedContainers
+from stackd.agent.executor.docker.confinement import HostOomKills
 from stackd.agent.executor.docker.controller import DockerController
 from stackd.agent.executor.docker.engine.client import PING_SECONDS, DockerApiError
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL
@@ -104,6 +105,7 @@ class DockerExecutor:
             ForeignContainers(self._engine), self._host.container_networks, self._state_dir / "gates"
         )
         self.networks = DockerNetworkBackend(self._host.container_networks, self.attached_containers)
+        self._oom_kills = HostOomKills(watch)
         self._network_limits = NetworkLimits(self._host, self._state_dir)
         self.volumes = DockerVolumes(self._engine)
         self.images = self._host.images
@@ -121,6 +123,8 @@ class DockerExecutor:
         await asyncio.to_thread(self._host.ports.reopen)
         await self._host.container_networks.open()
         self.attached_containers.open()
+        if self._base_url.startswith("unix:"):
+            self._oom_kills.start()
         self._engine.watch(asyncio.get_running_loop(), self, self._state_dir)
         await wait_event(self._reached, PING_SECONDS)  # a dockerd that hangs is treated like one that is down
 
@@ -199,6 +203,7 @@ class DockerExecutor:
 
     async def close(self) -> None:
         await self.attached_containers.close()
+        self._oom_kills.close()
         self._host.ports.close()
         self._host.container_networks.close()
         await self._engine.close()
@@ -236,6 +241,7 @@ class DockerExecutor:
 
     def event(self, event: ContainerEvent) -> None:
         self._host.watch.event(event)
+        self._oom_kills.event(event)
         self.attached_containers.event(event)
 
 

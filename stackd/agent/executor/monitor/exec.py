@@ -86,7 +86,7 @@ def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
     """Enter the namespaces of the task process `pid`, and return an object that starts commands there with the user and cgroups
     in `plan`.
     """
-    groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
+    groups = [os.open(path, os.O_WRONLY) for path in (*plan.limit_groups, *plan.outer_groups)]
     if not plan.isolated:
         return Launcher(plan, None, groups)
     forbid_imports()

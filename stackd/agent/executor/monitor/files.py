@@ -30,9 +30,10 @@ def write(path: str, data: bytes) -> None:
 
 
 def oom_kills(path: str) -> int:
-    """Return the `oom_kill` count from a memory cgroup file, or 0 if the task has no memory cgroup."""
+    """Return the `oom_kill` count from a memory cgroup's file or /proc/vmstat, or 0 if the file doesn't exist."""
     try:
-        lines = read(path).splitlines()
-    except FileNotFoundError:
+        with open(path, "rb", buffering=0) as file:  # one read(2) returns only the first page of /proc/vmstat
+            lines = file.readall().decode().splitlines()
+    except OSError:  # ENODEV while the cgroup is being removed
         return 0
     return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))

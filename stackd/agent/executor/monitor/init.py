@@ -93,7 +93,7 @@ class TaskInit:
 
     def _prepare(self) -> Launcher:
         plan = self._plan
-        groups = [os.open(path, os.O_WRONLY) for path in {*plan.limit_groups, *plan.device_groups}]
+        groups = [os.open(path, os.O_WRONLY) for path in {*plan.limit_groups, *plan.device_groups, *plan.outer_groups}]
         if not plan.isolated:
             kernel.set_child_subreaper()
             return Launcher(plan, None, groups)

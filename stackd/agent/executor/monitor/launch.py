@@ -112,7 +112,7 @@ class Launcher:
         """
         for descriptor in self._cgroup_fds:
             os.write(descriptor, b"0")
-        if self._cgroup_fds:
+        if self._plan.limit_groups or self._plan.device_groups:
             _unshare_cgroup_namespace()
         os.setsid()
         self._set_streams(streams, terminal)
@@ -124,8 +124,7 @@ class Launcher:
         rights = self._plan.rights
         for limit, soft, hard in rights.limits:
             kernel.set_rlimit(limit, soft, hard)
-        if rights.oom_score_adj:
-            write("/proc/self/oom_score_adj", b"%d" % rights.oom_score_adj)
+        write("/proc/self/oom_score_adj", b"%d" % rights.oom_score_adj)  # even 0: the monitor's protection must end here
         if rights.apparmor:
             _request_apparmor_profile(rights.apparmor)
         if rights.seccomp:

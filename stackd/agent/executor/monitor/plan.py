@@ -96,6 +96,7 @@ class MonitorPlan:
     - `hidden`: host directory that the task must not see.
     - `emptied`: directories that appear empty, except for the paths in `shown`.
     - `limit_groups`: `cgroup.procs` files of the cgroups to join. The task also joins `device_groups`, but doesn't see them.
+    - `outer_groups`: the same for a task that keeps the host's view of cgroups, and gets no cgroup namespace.
     - `oom_counter`: file that contains a line `oom_kill N`.
     - `host_network`: stay in the host's network namespace.
     - `network_pid`: with `host_network`, use that process's namespace instead, and kill the task when the process ends.
@@ -126,6 +127,7 @@ class MonitorPlan:
     ports: tuple[PortPlan, ...] = ()
     probe: tuple[str, ...] = ()
     limit_groups: tuple[str, ...] = ()
+    outer_groups: tuple[str, ...] = ()
     device_groups: tuple[str, ...] = ()
     oom_counter: str = ""
     stop_signal: int = 15

@@ -7,14 +7,16 @@ the caller rejects the task.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
 from stackd.agent.executor.process.device_rules import DeviceRule, restrict_v1, restrict_v2
 from stackd.spec.stack import Resources
 
@@ -35,6 +37,12 @@ class TaskCgroup:
     join_files: tuple[str, ...]
     oom_counter: str = ""
 
+    def add(self, pid: int) -> None:
+        """Move a process into the cgroup, unless it has exited. Raises OSError."""
+        with contextlib.suppress(ProcessLookupError):
+            for file in self.join_files:
+                _write(Path(file), pid)
+
 
 class CgroupDriver(Protocol):
     """Creates and removes the cgroups of this daemon's tasks, all under one parent cgroup. All operations are idempotent."""
@@ -44,7 +52,9 @@ class CgroupDriver(Protocol):
         ...
 
     def create(self, name: str, limits: Resources) -> TaskCgroup:
-        """Create a cgroup and set its limits. Raises OSError."""
+        """Create a cgroup and set its limits. Where the host can, it always counts memory and limits processes. Raises
+        OSError.
+        """
         ...
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
@@ -52,7 +62,7 @@ class CgroupDriver(Protocol):
         ...
 
     def oom_counter(self, name: str) -> str:
-        """Return the path of the file with a cgroup's `oom_kill` count. It exists only if the cgroup limits memory."""
+        """Return the path of the file with a cgroup's `oom_kill` count. It exists only with the memory controller."""
         ...
 
     def names(self) -> tuple[str, ...]:
@@ -103,6 +113,17 @@ def _required_controllers(limits: Resources) -> dict[str, str]:
     return {controller: limit_name for controller, (limit_name, value) in wanted.items() if value}
 
 
+def _controllers_for(limits: Resources, present: Collection[str]) -> list[str]:
+    """Return the controllers that `limits` needs, and those of the `present` ones that every task gets."""
+    return sorted({*_required_controllers(limits), *(name for name in ("memory", "pids") if name in present)})
+
+
+def _limit_processes(group: Path, limit: int) -> None:
+    """Limit the processes of one task, and those of all tasks together."""
+    _write(group / "pids.max", limit or default_process_limit())
+    _write(group.parent / "pids.max", workload_process_limit(group.parent.parent))
+
+
 def _quota_us(nano_cpus: int) -> int:
     return max(_SMALLEST_QUOTA_US, nano_cpus * _PERIOD_US // 1_000_000_000)
 
@@ -124,21 +145,21 @@ class CgroupV1Driver:
 
     def create(self, name: str, limits: Resources) -> TaskCgroup:
         joins = []
-        for controller in _required_controllers(limits):
+        for controller in _controllers_for(limits, self._controllers):
             group = self._root / controller / self._parent / name
             group.mkdir(parents=True, exist_ok=True)
             joins.append(str(group / "cgroup.procs"))
             match controller:
-                case "memory":
+                case "memory" if limits.memory_bytes:
                     _limit_memory_v1(group, limits.memory_bytes, limits.memory_swap_bytes)
                 case "cpu":
                     _write(group / "cpu.cfs_period_us", _PERIOD_US)
                     _write(group / "cpu.cfs_quota_us", _quota_us(limits.nano_cpus) if limits.nano_cpus else -1)
                     if limits.cpu_shares:
                         _write(group / "cpu.shares", limits.cpu_shares)
-                case _:
-                    _write(group / "pids.max", limits.pids)
-        return TaskCgroup(tuple(joins), self.oom_counter(name) if limits.memory_bytes else "")
+                case "pids":
+                    _limit_processes(group, limits.pids)
+        return TaskCgroup(tuple(joins), self.oom_counter(name))
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         if "devices" not in self._controllers:
@@ -192,7 +213,8 @@ class CgroupV2Driver:
     def create(self, name: str, limits: Resources) -> TaskCgroup:
         group = self._parent / name
         group.mkdir(parents=True, exist_ok=True)
-        handed = " ".join(f"+{controller}" for controller in _required_controllers(limits))
+        controllers = _controllers_for(limits, (self._root / "cgroup.controllers").read_text().split())
+        handed = " ".join(f"+{controller}" for controller in controllers)
         for above in (self._root, self._parent):
             _enable_controllers(above, handed)
         if limits.memory_bytes:
@@ -204,9 +226,9 @@ class CgroupV2Driver:
             _write(group / "cpu.weight", 1 + max(limits.cpu_shares - 2, 0) * 9999 // 262_142)
         if limits.nano_cpus:
             _write(group / "cpu.max", f"{_quota_us(limits.nano_cpus)} {_PERIOD_US}")
-        if limits.pids:
-            _write(group / "pids.max", limits.pids)
-        return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name) if limits.memory_bytes else "")
+        if "pids" in controllers:
+            _limit_processes(group, limits.pids)
+        return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name))
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         group = self._parent / name
@@ -282,7 +304,8 @@ def _kill_each(procs: Path) -> None:
 
 def _remove(parent: Path, name: str) -> bool:
     try:
-        os.rmdir(parent / name)
+        for group, _, _ in os.walk(parent / name, topdown=False):  # a privileged task may have made its own
+            os.rmdir(group)
     except FileNotFoundError:
         pass
     except OSError:

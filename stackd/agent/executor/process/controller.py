@@ -28,7 +28,7 @@ from stackd.agent.executor.base import (
     with_container,
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.exit_status import describe_failed_check, exit_of, stop_signal
+from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check, exit_of, stop_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
@@ -43,6 +43,7 @@ from stackd.agent.executor.process.freezer import freeze, thaw
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.logs import read_log
 from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone
+from stackd.agent.executor.process.older_tasks import confine_older_task
 from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
@@ -69,8 +70,6 @@ KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
 
 DRAIN_POLL_SECONDS = 0.02
-
-OOM_POLL_SECONDS = 2.0
 
 _CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 """Time to wait for a cgroup to become removable after its last process was killed."""
@@ -114,6 +113,7 @@ class ProcessController:
         if state == "gone":
             return await self.adopt()
         self._oom_kills = self._host.oom_kills(self._context.id)  # an earlier daemon may have reported them
+        await confine_older_task(self._host, self._context, pid)
         return AdoptedTask(TaskHandle(pid=pid), running=state == "running")
 
     async def prepare(self) -> TaskHandle:
@@ -171,6 +171,7 @@ class ProcessController:
         state, pid = await self._query_status(monitor) if self._directory.started() else ("ready", 0)
         if state != "running":
             pid = await self._start_process(monitor)
+            await confine_older_task(self._host, self._context, pid)
         image = self._host.images.claimed(self._directory.path)
         handle = TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
         if self._check is not None:
@@ -220,12 +221,12 @@ class ProcessController:
 
     async def _watch_memory(self, monitor: MonitorClient, report: Callable[[int], None] | None) -> None:
         """Wait until the task has exited, and meanwhile report out-of-memory kills in its cgroup, if it has one."""
-        while self._context.spec.limits.memory_bytes and not await _ended_within(monitor, OOM_POLL_SECONDS):
-            self._report_oom_kills(report)
-        await monitor.ended()
+        self._report_oom_kills(report)
+        with self._host.oom_watch.watching(lambda: self._report_oom_kills(report)):
+            await monitor.ended()
 
     def _report_oom_kills(self, report: Callable[[int], None] | None) -> None:
-        total = self._host.oom_kills(self._context.id) if self._context.spec.limits.memory_bytes else 0
+        total = self._host.oom_kills(self._context.id)
         if report is not None and total > self._oom_kills:
             report(total - self._oom_kills)
             self._oom_kills = total
@@ -289,6 +290,7 @@ class ProcessController:
             isolated=isolated,
             user=command.user or container.user,
             limit_groups=cgroup_procs_files(pid) if self._host.isolated else (),
+            outer_groups=cgroup_procs_files(pid) if not self._host.isolated and self._host.has_cgroup(self._context.id) else (),
             rights=await in_thread(lambda: resolve_privileges(container, isolated=isolated, has_image=image is not None)),
             terminal=command.terminal,
             rootless=not self._host.isolated,
@@ -525,6 +527,8 @@ class ProcessController:
         await self._withdraw_ports()
         if self._cause:
             return exit_of(ended.code, at=ended.at, cause=self._cause)
+        if ended == exit_of(KILLED_CODE, at=ended.at):  # its monitor knows no cause
+            return exit_of(KILLED_CODE, at=ended.at, oom=self._host.was_out_of_memory(self._context.id))
         return ended
 
     async def _record_lost(self) -> ExitStatus:

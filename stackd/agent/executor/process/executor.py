@@ -53,8 +53,6 @@ class ProcessExecutor:
         self.migration = None
 
     def _detect_groups(self, state_dir: Path, cgroup_root: Path) -> CgroupDriver | None:
-        if not self._isolated:
-            return None
         data_id = hashlib.sha256(os.fsencode(state_dir)).hexdigest()[:12]
         return detect(f"stackd-{data_id}", cgroup_root)
 
@@ -80,6 +78,7 @@ class ProcessExecutor:
         await asyncio.to_thread(self._host.images.store.sweep)
         await asyncio.to_thread(self._host.reopen)
         await self._host.resume_dns()
+        self._host.oom_watch.start()
 
     async def describe(self) -> NodeDescription:
         await self._host.retry_networks()

@@ -23,6 +23,7 @@ from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.network.dynamic_ports import is_port_free
 from stackd.agent.executor.network.listeners import port_in_use_message
 from stackd.agent.executor.network.overlay import OverlayNetworks, endpoint_name
+from stackd.agent.executor.oom_watch import OomWatch
 from stackd.agent.executor.process.cgroups import CgroupDriver, TaskCgroup
 from stackd.agent.executor.process.device_rules import device_rules
 from stackd.agent.executor.process.images import ProcessImages
@@ -67,6 +68,7 @@ class ProcessHost:
         self.hidden = hidden.resolve()
         self.isolated = isolated
         self._groups = groups
+        self.oom_watch = OomWatch()
         self._network: BridgeNetwork | None = None
         self.resolver = TaskResolver(state_dir / "names")
         self._relays = RelayManager(state_dir / "relays")
@@ -93,7 +95,7 @@ class ProcessHost:
             executors=("process",) if image_support_error(self.state_dir) else ("process", CONTAINER),
             features=(
                 *(["ports-map", "namespaces"] if self.isolated else []),
-                *(["limits"] if self._groups else []),
+                *(["limits"] if self._groups and self.isolated else []),
                 *self._port_features(),
                 *self.networks.features,
                 *_DRIVERS,
@@ -184,6 +186,7 @@ class ProcessHost:
         self.resolver.close()
         self._relays.close()
         self.zygote.close()
+        self.oom_watch.close()
         if self._network is not None:
             self._network.close()
             self._network = None
@@ -355,12 +358,10 @@ class ProcessHost:
             self._network.release(endpoint_name(task_id))
 
     def create_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
-        """Create the cgroup that enforces `limits`, or return an empty one if there are no limits. Raises TaskFault on
-        failure.
-        """
+        """Create a task's cgroup. Raises TaskFault if it can't enforce `limits`."""
         if limits == Resources():
-            return TaskCgroup(())
-        unsupported = "cpus, memory and pids" if self._groups is None else self._groups.unsupported_limits(limits)
+            return self.try_cgroup(task_id, limits)
+        unsupported = self._groups.unsupported_limits(limits) if self._groups and self.isolated else "cpus, memory and pids"
         if self._groups is None or unsupported:
             raise TaskFault(
                 "agent.process.limits",
@@ -373,6 +374,18 @@ class ProcessHost:
             raise TaskFault(
                 "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
             ) from error
+
+    def try_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
+        """Create the cgroup of a task that may also run without one, or return an empty one if the host doesn't allow it."""
+        try:
+            return self._groups.create(task_id, limits) if self._groups is not None else TaskCgroup(())
+        except OSError as error:
+            log.warning("a task runs without a cgroup of its own: task=%s reason=%s", task_id, error)
+            return TaskCgroup(())
+
+    def has_cgroup(self, task_id: TaskId) -> bool:
+        """Return True if the task has a memory cgroup."""
+        return self._groups is not None and os.path.exists(self._groups.oom_counter(task_id))
 
     def restrict_devices(self, task_id: TaskId, container: ContainerSpec) -> tuple[str, ...]:
         """Limit the devices that a container may open, and return the `cgroup.procs` files that it must join for that.
@@ -391,8 +404,12 @@ class ProcessHost:
         return ()
 
     def oom_kills(self, task_id: TaskId) -> int:
-        """Return the number of a task's processes that the kernel has killed for exceeding its memory limit."""
+        """Return the number of a task's processes that the kernel has killed for lack of memory."""
         return oom_kills(self._groups.oom_counter(task_id)) if self._groups is not None else 0
+
+    def was_out_of_memory(self, task_id: TaskId) -> bool:
+        """Return True if a lack of memory explains why a task has just been killed."""
+        return self.oom_kills(task_id) > 0 if self.has_cgroup(task_id) else self.oom_watch.has_just_killed()
 
     def remove_cgroup(self, task_id: TaskId) -> bool:
         """Kill any processes in a task's cgroup and remove it. Return False while processes are still exiting."""

@@ -31,7 +31,7 @@ from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.backend import PortBackend
 from stackd.spec.rehearsal import SEALED_LABEL
-from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
+from stackd.spec.stack import NetworkAttachment, PublishMode, Resources, TaskSpec
 
 T = TypeVar("T")
 
@@ -61,6 +61,8 @@ async def prepare_task(
     endpoint = await _address(host, context)
     resolver = _resolver(host, context) if endpoint else None
     group = host.create_cgroup(context.id, spec.limits)
+    is_container = image is not None and host.isolated and not spec.container.privileged
+    sees_group = is_container or spec.limits != Resources()
     allocation = TaskAllocation(
         directory=directory.path,
         lower="" if image else host.lower_of(spec.container.image),
@@ -72,7 +74,8 @@ async def prepare_task(
         address=str(endpoint.address) if endpoint else "",
         gateway=str(host.network().gateway) if endpoint else "",
         publishing=host.network().publishing if endpoint else PortBackend(None),
-        limit_groups=group.join_files,
+        limit_groups=group.join_files if sees_group else (),
+        outer_groups=() if sees_group else group.join_files,
         device_groups=host.restrict_devices(context.id, spec.container) if image else (),
         oom_counter=group.oom_counter,
         uses_embedded_dns=resolver is not None,
@@ -196,6 +199,7 @@ def _record(
         attachments=task.attachments if allocation.address and CLUSTER_NETWORKS_FEATURE in node.features else (),
         hostname=spec.container.hostname,
         resolver=resolver,
+        is_confined=True,
     )
 
 

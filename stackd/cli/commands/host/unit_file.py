@@ -50,11 +50,14 @@ RestartSec=2
 WatchdogSec=120
 WatchdogSignal=SIGKILL
 
-# The daemon creates the tasks' cgroups. Tasks without limits stay in the unit's cgroup, which is unlimited.
+# The daemon gives each task a cgroup, and limits their processes so that it keeps room to fork.
 # Task cgroups are siblings of the daemon's. systemd before 254 warns about DelegateSubgroup, and they are created elsewhere.
 Delegate=yes
 DelegateSubgroup=daemon
 TasksMax=infinity
+
+# The daemon lowers its own out-of-memory score. A task that the kernel kills must not stop the unit.
+OOMPolicy=continue
 
 # The leader holds one connection per agent.
 LimitNOFILE=65536

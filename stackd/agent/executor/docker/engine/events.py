@@ -8,6 +8,7 @@ down when it happened.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo
@@ -26,12 +27,19 @@ class WatchedContainer:
     ended: bool = False
     gone: bool = False
     exit_code: int | None = None
-    oom_kills: int = 0
+    pid: int = 0
+    oom_events: int = 0
+    host_oom_kills: int = 0
+    """The kills that the kernel's counters show, whether or not Docker has reported them."""
     signals: set[int] = field(default_factory=set)
     stop_signal: str = ""
     ended_at: Instant = Instant(0)
     health: str = ""
     _next: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def oom_kills(self) -> int:
+        return max(self.oom_events, self.host_oom_kills)
 
     @property
     def oom(self) -> bool:
@@ -53,6 +61,7 @@ class WatchedContainer:
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
         self.health = container.health or self.health
+        self.pid = container.pid
         self.stop_signal = container.stop_signal
 
     def mark_missing(self) -> None:
@@ -73,6 +82,10 @@ class ContainerWatch:
         """
         return self._watched.setdefault(container_id, WatchedContainer(container_id))
 
+    @property
+    def containers(self) -> Mapping[str, WatchedContainer]:
+        return self._watched
+
     def forget(self, container_id: str) -> None:
         self._watched.pop(container_id, None)
 
@@ -92,7 +105,7 @@ class ContainerWatch:
             case "die":
                 watched.ended, watched.exit_code, watched.ended_at = True, event.exit_code, event.at
             case "oom":
-                watched.oom_kills += 1
+                watched.oom_events += 1
             case "kill":
                 watched.signals.add(event.signal)
             case "destroy":

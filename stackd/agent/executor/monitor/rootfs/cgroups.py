@@ -1,7 +1,7 @@
 """The /sys/fs/cgroup mounts of a task, from which programs read their memory and CPU limits.
 
-Only tasks with resource limits have their own cgroups. Other tasks with an image see the monitor's cgroup, because entrypoints
-expect the files. So do tasks on cgroup v1 for a controller without a limit: some programs (Java) need all hierarchies or none.
+A task with an image that has no cgroup sees the monitor's, because entrypoints expect the files. So do tasks on cgroup v1 for a
+controller that they don't use: some programs (Java) need all hierarchies or none.
 """
 
 from __future__ import annotations

@@ -77,6 +77,7 @@ class TaskAllocation:
     gateway: str = ""
     publishing: PortBackend = PortBackend(None)
     limit_groups: tuple[str, ...] = ()
+    outer_groups: tuple[str, ...] = ()
     device_groups: tuple[str, ...] = ()
     oom_counter: str = ""
     layers: tuple[str, ...] = ()
@@ -120,6 +121,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         mounts=(*_hosts_mount(container, allocation), *mounts),
         ports=_ports(spec, allocation),
         probe=check.argv if check else (),
+        outer_groups=allocation.outer_groups,
         limit_groups=allocation.limit_groups,
         device_groups=allocation.device_groups,
         oom_counter=allocation.oom_counter,

@@ -5,13 +5,16 @@ Raises TaskFault for unknown names, and for settings that are not namespaced and
 
 from __future__ import annotations
 
+import os
 import resource
 from collections.abc import Set as AbstractSet
 
 from stackd.agent.executor.monitor.plan import PrivilegesPlan
+from stackd.agent.executor.pid_limit import workload_rlimit
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.spec.stack import ContainerSpec, Ulimit
+from stackd.util.oom_score import workload_score
 
 _NAMES = """
 CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE NET_BIND_SERVICE NET_BROADCAST
@@ -56,8 +59,12 @@ def privileges_of(container: ContainerSpec, *, has_image: bool = False) -> Privi
         no_new_privileges=_no_new_privileges(container, has_image=has_image),
         privileged=container.privileged,
         groups=container.groups,
-        limits=(*([_open_files_limit()] if has_image else []), *(_limit(limit) for limit in container.ulimits)),
-        oom_score_adj=container.oom_score_adj,
+        limits=(
+            *([workload_rlimit()] if os.geteuid() else []),
+            *([_open_files_limit()] if has_image else []),
+            *(_limit(limit) for limit in container.ulimits),
+        ),
+        oom_score_adj=container.oom_score_adj or workload_score(),
     )
 
 

@@ -49,6 +49,7 @@ def v1(root: Path) -> Tree:
         _file(root / controller / "cgroup.procs")
         for name in ("cgroup.procs", *files):
             _file(root / controller / HOME / TASK / name)
+    _file(root / "pids" / HOME / "pids.max")
     group = f"{HOME}/{TASK}"
     return Tree(
         root,
@@ -64,6 +65,7 @@ def v2(root: Path) -> Tree:
     _file(root / "cgroup.controllers", "cpuset cpu io memory pids\n")
     _file(root / "cgroup.subtree_control")
     _file(root / HOME / "cgroup.subtree_control")
+    _file(root / HOME / "pids.max")
     group = root / HOME / TASK
     for name in ("cgroup.procs", "memory.max", "memory.swap.max", "memory.events", "cpu.max", "pids.max", "cgroup.kill"):
         _file(group / name)
@@ -104,7 +106,15 @@ def test_cgroup_create_skips_limits_that_are_not_set(tree: Tree, groups: CgroupD
     assert tree.content(tree.memory) == ""
     assert tree.content(tree.cpu) == ""
     assert tree.content(tree.pids) == "7"
-    assert group.oom_counter == ""
+    assert group.oom_counter == tree.counter
+
+
+def test_task_without_limits_leaves_the_daemon_room_to_fork(tree: Tree, groups: CgroupDriver) -> None:
+    all_tasks = (tree.root / tree.pids).parents[1]
+    _file(all_tasks.parent / "pids.max", "1000\n")
+    groups.create(TASK, Resources())
+    assert 0 < int(tree.content(tree.pids)) < int(Path("/proc/sys/kernel/threads-max").read_text()) // 2
+    assert (all_tasks / "pids.max").read_text() == "800"
 
 
 def test_tiny_cpu_limit_is_raised_to_the_minimum_cfs_quota(tree: Tree, groups: CgroupDriver) -> None:
@@ -145,7 +155,7 @@ def test_cgroup_v2_enables_only_the_required_controllers_in_subtree_control(tmp_
     assert groups is not None
     groups.create(TASK, Resources(memory_bytes=1 << 20))
     for above in (tmp_path, tmp_path / HOME):
-        assert (above / "cgroup.subtree_control").read_text() == "+memory"
+        assert (above / "cgroup.subtree_control").read_text() == "+memory +pids"
 
 
 def test_no_cgroup_driver_is_detected_on_a_host_without_cgroups(tmp_path: Path) -> None:
@@ -210,5 +220,5 @@ def test_processes_are_moved_out_of_the_root_cgroup_of_a_container(tmp_path: Pat
     groups = detect(HOME, tmp_path)
     assert groups is not None
     groups.create(TASK, Resources(pids=7))
-    assert (tmp_path / "cgroup.subtree_control").read_text() == "+pids"
+    assert (tmp_path / "cgroup.subtree_control").read_text() == "+memory +pids"
     assert (tmp_path / "init/cgroup.procs").read_text() == "22"

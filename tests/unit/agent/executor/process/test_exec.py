@@ -30,7 +30,9 @@ class RunningTask(ProcessController):
 def a_task(place: Path) -> RunningTask:
     (place / "home").mkdir()
     images = SimpleNamespace(claimed=lambda _place: None)
-    host: Any = SimpleNamespace(isolated=False, images=images, directory=lambda _task: TaskDirectory(place))
+    host: Any = SimpleNamespace(
+        isolated=False, has_cgroup=lambda _: False, images=images, directory=lambda _task: TaskDirectory(place)
+    )
     context: Any = SimpleNamespace(
         assignment=SimpleNamespace(runs_image=False), id="t1", spec=TaskSpec(container=ContainerSpec(image="a"))
     )

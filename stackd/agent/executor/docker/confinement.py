@@ -1,0 +1,75 @@
+"""Keeps containers without limits from taking the daemon down with them, and notices when the kernel kills them."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+from stackd.agent.executor.docker.engine.container_config import Body
+from stackd.agent.executor.docker.engine.events import ContainerWatch
+from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo
+from stackd.agent.executor.exit_status import KILLED_CODE
+from stackd.agent.executor.monitor.files import oom_kills
+from stackd.agent.executor.oom_watch import OomWatch
+from stackd.agent.executor.pid_limit import default_process_limit
+from stackd.agent.executor.proc_stats import container_cgroups, read_kernel_file
+from stackd.util import oom_score
+
+log = logging.getLogger(__name__)
+
+
+def with_default_limits(body: Body) -> Body:
+    """Add a process limit and an out-of-memory score to a new container on this host, unless it has its own."""
+    config = body["HostConfig"]
+    defaults = {"PidsLimit": default_process_limit(), "OomScoreAdj": oom_score.workload_score()}
+    return {**body, "HostConfig": config | {key: config.get(key) or value for key, value in defaults.items()}}
+
+
+def confine_running(container: ContainerInfo, *, has_score: bool) -> None:
+    """Apply the same defaults to a running container that has no process limit, as those from before 1.2.
+
+    This writes to its cgroup, because `docker update` also resets the device rules, which takes a container's GPUs away.
+    """
+    cgroups = _cgroups(container.id, container.pid)
+    group = cgroups.get("pids") or cgroups.get("")
+    if not group or read_kernel_file(f"{group}/pids.max").strip() != "max":
+        return
+    try:
+        running = int(Path(group, "pids.current").read_text())
+        Path(group, "pids.max").write_text(str(default_process_limit(running)))
+    except OSError as error:
+        log.warning("failed to limit the processes of a running container: container=%s error=%s", container.id, error)
+    for pid in () if has_score else read_kernel_file(f"{group}/cgroup.procs").split():
+        oom_score.expose(int(pid))
+
+
+class HostOomKills:
+    """Finds the kills for which Docker sends no event in time: on cgroup v1, all for which the host's memory has run out."""
+
+    def __init__(self, watch: ContainerWatch, host: OomWatch | None = None) -> None:
+        self._watch = watch
+        self._host = host or OomWatch()
+
+    def start(self) -> None:
+        self._host.start(self._count)
+
+    def close(self) -> None:
+        self._host.close()
+
+    def event(self, event: ContainerEvent) -> None:
+        """Judge a container that was killed, but not through Docker. Its cgroup is gone by now."""
+        watched = self._watch.containers.get(event.container_id)
+        if watched is None or event.action != "die" or event.exit_code != KILLED_CODE or watched.signals:
+            return
+        if not watched.oom and self._host.has_just_killed():
+            watched.host_oom_kills = 1
+
+    def _count(self) -> None:
+        for watched in self._watch.containers.values():
+            if not watched.ended and (group := _cgroups(watched.container_id, watched.pid).get("memory")):
+                watched.host_oom_kills = max(watched.host_oom_kills, oom_kills(f"{group}/memory.oom_control"))
+                watched.notify()
+
+
+def _cgroups(container_id: str, pid: int) -> dict[str, str]:
+    return container_cgroups(read_kernel_file(f"/proc/{pid}/cgroup"), container_id, "/sys/fs/cgroup")

@@ -1,0 +1,78 @@
+"""On a server with 1 GiB, a greedy stack without limits harms neither stackd nor the stack beside it."""
+
+import time
+from urllib.parse import quote
+
+import pytest
+
+from tests.vm.guest import AS_NEIGHBOR, PATIENCE_SECONDS, eventually, output_of
+from tests.vm.lab import service_on
+
+WORKERS = "for i in $(seq 30); do dd if=/dev/zero bs=40M count=1 | sleep 9999 & done; exec sleep 9999"
+FORKS = "(for i in $(seq 8000); do sleep 9999 & done); exec sleep 9999"
+ONE_LARGE_PROCESS = "exec dd if=/dev/zero of=/dev/null ibs=600M obs=601M count=2"
+
+
+@pytest.fixture(scope="module", params=["process", "docker"])
+def small_server(request, lab):
+    """A new node1 that serves a routed stack of two services."""
+    guest = lab.manager
+    for one in (lab.worker, guest):
+        one.save_journal()
+        one.destroy()
+    guest.power_on(memory_mib=1024)
+    lab.start_manager(request.param)
+    guest.stackd("node", "update", "--entry", "on", guest.name)
+    routed = {"x-stackd": {"executor": "container", "route": "shop.localhost:80"}}
+    lab.deploy("shop", {"web": service_on(guest, **routed), "db": service_on(guest, hostname="db")})
+    eventually(lambda: assert_serves(guest))
+    return guest
+
+
+def in_shop(guest, script):
+    """Run a shell script in the routed task, through the proxy."""
+    curl = (*AS_NEIGHBOR, "curl", "-fsS", "--insecure", "--noproxy", "*", "--max-time", "120")
+    return output_of(
+        *curl, "--connect-to", f"::{guest.address}:", f"https://shop.localhost/cgi-bin/run?{quote(script, safe='')}"
+    )
+
+
+def assert_serves(guest):
+    assert in_shop(guest, "wget -qO- 'http://db/cgi-bin/run?hostname'") == "db"
+
+
+def daemon_and_proxy(guest):
+    return guest.run("systemctl show --value -p MainPID stackd; pgrep -f '[h]aproxy.*stackd'").split()
+
+
+def test_stackd_is_protected_and_its_tasks_are_not(small_server):
+    for pid in daemon_and_proxy(small_server):
+        assert small_server.run(f"cat /proc/{pid}/oom_score_adj") == "-900"
+    assert in_shop(small_server, "cat /proc/self/oom_score_adj") == "0"
+    assert small_server.stackd("exec", "shop_web", "cat", "/proc/self/oom_score_adj") == "0"
+
+
+@pytest.mark.parametrize("program", [WORKERS, FORKS, ONE_LARGE_PROCESS], ids=["workers", "forks", "one-large-process"])
+def test_daemon_survives_and_the_neighbor_keeps_serving(lab, small_server, program):
+    def survivors():
+        return daemon_and_proxy(small_server), [lab.running_task(name)["id"] for name in ("shop_web", "shop_db")]
+
+    def has_hit_the_limit():
+        if program == FORKS:
+            return "can't fork" in small_server.stackd("service", "logs", "greedy_app")
+        return any("greedy_app" in line and "out of memory" in line for line in lab.problems().splitlines())
+
+    before, deadline = survivors(), time.monotonic() + PATIENCE_SECONDS
+    app = service_on(small_server, command=["sh", "-c", program], deploy={"restart_policy": {"condition": "none"}})
+    small_server.stackd("apply", "--detach", "-f", lab.stack_file("greedy", {"app": app}))
+    try:
+        while not has_hit_the_limit():
+            assert time.monotonic() < deadline, lab.problems()
+            assert_serves(small_server)
+            time.sleep(2)
+        for _ in range(10):
+            assert_serves(small_server)
+        assert small_server.stackd("exec", "shop_db", "hostname") == "db"
+        assert survivors() == before
+    finally:
+        lab.remove("greedy")
