@@ -740,7 +740,7 @@ class CallerView(View, frozen=True, kw_only=True):
 
 class EventView(View, frozen=True, kw_only=True):
     """A cluster event. `revision` is the commit that caused it, if any. `file` and `line` locate that commit's change to the
-    subject.
+    subject. An event that has repeated since `first_at` replaces the earlier ones, and has their `count`.
     """
 
     seq: int
@@ -753,6 +753,8 @@ class EventView(View, frozen=True, kw_only=True):
     revision: str = ""
     file: str = ""
     line: int = 0
+    count: int = 1
+    first_at: str | None = None
 
 
 class ChangeView(View, frozen=True, kw_only=True):

@@ -18,12 +18,13 @@ from stackd.base.levels import FEATURE_LEVEL, downgrade
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state import audit
+from stackd.engine.state.event_folding import FOLDING_LEVEL, fold
 from stackd.engine.state.model import AUDIT_LEVEL, AuditEntry, Blob, Event, Row, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.time_jumps import Rewind
 from stackd.engine.state.values import SYSTEM, Principal
-from stackd.engine.state.view import TABLE_OF, event_key
+from stackd.engine.state.view import TABLE_OF
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -158,19 +159,21 @@ class Draft(Tables):
         Once EVENTS_MAX events are stored, the oldest is dropped, or moved to the audit log if it is an audit event.
         """
         self.event_seq += 1
-        self.put(
-            Event(
-                seq=self.event_seq,
-                at=self.now,
-                kind=kind,
-                subject=subject,
-                message=message,
-                stack=stack,
-                principal=principal or self.actor,
-                revision=revision,
-            )
+        event = Event(
+            seq=self.event_seq,
+            at=self.now,
+            kind=kind,
+            subject=subject,
+            message=message,
+            stack=stack,
+            principal=principal or self.actor,
+            revision=revision,
         )
-        if (oldest := self.events.get(event_key(self.event_seq - EVENTS_MAX))) is None:
+        event, replaced = fold(self, event) if self.level >= FOLDING_LEVEL else (event, [])
+        self.put(event)
+        for key in replaced:
+            self.delete(Event, key)
+        if len(self.events) <= EVENTS_MAX or (oldest := self.events.get(min(self.tables[TABLE_OF[Event]]))) is None:
             return
         self.delete(Event, oldest.key)
         if self.level < AUDIT_LEVEL:

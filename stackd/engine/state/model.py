@@ -550,6 +550,9 @@ class Event(Record, tag="event"):
     stack: str = ""
     principal: Principal = SYSTEM
     revision: Annotated[RevisionId, since(2)] = RevisionId("")
+    count: Annotated[int, since(8)] = 1
+    """The number of equal events that this one stands for. If there were several, the first was at `first_at`."""
+    first_at: Annotated[Instant, since(8)] = Instant(0)
 
     @property
     def key(self) -> str:

@@ -44,7 +44,7 @@ from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import NodeState, RevisionState
+from stackd.engine.state.values import SYSTEM, NodeState, RevisionState
 
 R = TypeVar("R")
 
@@ -121,6 +121,9 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             triggered = ("triggered-jobs",) if row.runs is not None else ()
             restoring = ("restoring",) if (row.next or row).settings.restores_missing else ()
             return (member, *depends, *triggered, *restoring, "removed-services" if row.removing else f"name:{row.name}")
+        case Event() if row.principal == SYSTEM and row.kind.startswith(("task.", "job.")):
+            service = row.subject.rsplit(".", 1)[0] if row.kind.startswith("task.") else row.subject
+            return f"equal-events:{row.kind} {row.subject} {row.message}", f"events-of:{service}"
         case Revision():
             return (f"revision:{row.state}",)
         case Release():
@@ -414,8 +417,9 @@ class View:
 
     def events_after(self, seq: int) -> list[Event]:
         """Return the retained events after sequence number `seq`, oldest first."""
-        first = max(seq + 1, self.event_seq - len(self.events) + 1)
-        return [row for number in range(first, self.event_seq + 1) if (row := self.events.get(event_key(number)))]
+        if self.event_seq - seq > len(self.events):  # folding leaves gaps of any length
+            return sorted((row for row in self.events.values() if row.seq > seq), key=lambda row: row.seq)
+        return [row for number in range(seq + 1, self.event_seq + 1) if (row := self.events.get(event_key(number)))]
 
     def _rows(self, kind: type[R], bucket: str) -> list[R]:
         table: Rows[R] = getattr(self, TABLE_OF[kind])  # type: ignore[index]  # Row is a union type

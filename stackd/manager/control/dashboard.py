@@ -259,7 +259,7 @@ class DashboardHandlers:
 
     def _events(self, view: View) -> Iterator[EventView]:
         known = self._snapshot.get("events", {})
-        for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
+        for event in view.events_after(0)[-EVENTS_SHOWN:]:
             shown = known.get(str(event.seq))
             yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)
 

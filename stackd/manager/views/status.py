@@ -86,4 +86,6 @@ def event_view(view: View, event: Event) -> EventView:
         revision=revision_label(view, event.revision),
         file=file,
         line=line,
+        count=event.count,
+        first_at=rfc3339(event.first_at),
     )

@@ -95,4 +95,5 @@ def event_line(event: EventView) -> str:
     stack.yaml:6)`.
     """
     position = f", {event.file}:{event.line}" if event.file else ""
-    return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{position})"
+    repeats = f", {event.count} times since {event.first_at}" if event.count > 1 else ""
+    return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{position}{repeats})"

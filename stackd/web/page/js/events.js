@@ -21,8 +21,8 @@ function collapseRepeats(events) {
   for (const event of events) {
     const same = (line) => line.kind === event.kind && line.subject === event.subject && line.message === event.message;
     const known = lines.slice(-DEDUP_WINDOW).find(same);
-    if (known) known.count += 1;
-    else lines.push({ ...event, count: 1 });
+    if (known) known.count += event.count ?? 1;
+    else lines.push({ count: 1, ...event });
   }
   return lines;
 }
