@@ -15,6 +15,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.model import Cluster, Revision, Service
+from stackd.engine.state.pushed_images import unneeded_images
 from stackd.engine.state.release_history import needed_releases, release_histories
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM
@@ -44,9 +45,7 @@ def expired_images(view: View, now: Instant) -> tuple[str, ...]:
     cluster = view.cluster
     if cluster is None or not cluster.pushed_image_retention_ns:
         return ()
-    old = [image for image in cluster.images if now - image.pushed_at >= cluster.pushed_image_retention_ns]
-    needed = _image_names(view, (row.digest for row in view.specs.values())) if old else set()
-    return tuple(one.name for one in old if needed.isdisjoint((one.name, *(f"sha256:{id}" for id in one.ids))))
+    return tuple(one.name for one in unneeded_images(view) if now - one.pushed_at >= cluster.pushed_image_retention_ns)
 
 
 def _versions(service: Service) -> Iterator[SpecDigest]:

@@ -40,6 +40,7 @@ from stackd.manager.views.problems import (
     source_problems,
     stack_problems,
 )
+from stackd.manager.views.pushed_images import pushed_image_problems
 from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
@@ -68,6 +69,7 @@ FINDERS = (
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("drills", drill_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
+    Finder("pushed images", pushed_image_problems),
     Finder("users", lambda view, _now: user_problems(view)),
     Finder("the cluster file", lambda view, _now: cluster_file_problems(view)),
     Finder("jobs", run_problems),

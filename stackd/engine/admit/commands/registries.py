@@ -8,16 +8,13 @@ from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
 from stackd.engine.admit.policy.image_limits import limited_push
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.limited_access import limit_of
+from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
 from stackd.engine.state.tag_lookups import ReportTagLookups
 
 LOGINS_MAX = 64
 """Maximum number of registry logins. They are stored in the cluster record, which is always rewritten as a whole."""
 
-
-IMAGES_MAX = 256
-"""Maximum number of images pushed directly to the cluster. Every manager stores all of them on disk, and the cluster record
-lists them.
-"""
 
 FAILED_LOOKUPS_MAX = 100
 
@@ -60,19 +57,29 @@ def set_images(draft: Draft, given: SetImages) -> Applied:
                 "run `stackd image ls --pushed` to list the pushed images",
             )
     replaced = {*given.removed, *(one.name for one in given.images)}
-    images = (*(one for one in present.images if one.name not in replaced), *given.images)
-    if len(images) > IMAGES_MAX:
-        raise Refusal(
-            "cluster.setting",
-            f"a cluster can have at most {IMAGES_MAX} pushed images",
-            "remove unused images with `stackd image rm --pushed`",
-        )
+    evicted = _make_room(draft, given, replaced, len(known - replaced) + len(given.images) - IMAGES_MAX)
+    images = (*(one for one in present.images if one.name not in replaced and one.name not in evicted), *given.images)
+    for name in evicted:
+        draft.event("image.removed", name, "unused image removed to make room for a new one", principal=given.principal)
     draft.put(msgspec.structs.replace(present, images=images))
     for one in given.images:
         draft.event("image.pushed", one.name, "image pushed to the cluster", principal=given.principal)
     for name in given.removed:
         draft.event("image.removed", name, "image removed from the cluster", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _make_room(draft: Draft, given: SetImages, replaced: set[str], excess: int) -> list[str]:
+    """Return the names of `excess` images to evict, or raise Refusal. A limited user evicts only their own."""
+    if excess <= 0:
+        return []
+    limit = limit_of(draft, given.principal)
+    allowed = (one for one in evictable_images(draft) if limit is None or (one.stacks and {*one.stacks} <= {*limit.stacks}))
+    names = [one.name for one in allowed if one.name not in replaced]
+    if len(names) < excess:
+        hint = room_hint(draft) if limit is None else "remove unused images with `stackd image rm --pushed`"
+        raise Refusal("cluster.setting", f"a cluster can have at most {IMAGES_MAX} pushed images", hint)
+    return names[:excess]
 
 
 def report_tag_lookups(draft: Draft, given: ReportTagLookups) -> Applied:

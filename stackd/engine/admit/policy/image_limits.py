@@ -8,21 +8,19 @@ stacks may not start to run a name that such a user has pushed.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 from msgspec.structs import replace
 
-from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.admit.policy.held_access import granted_specs
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.pushed_images import tagged_name
 from stackd.engine.state.user_limits import matches_stack
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
-from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import MountType
 
 
@@ -40,8 +38,8 @@ def limited_push(view: View, given: SetImages) -> SetImages:
     changed = [one.name for one in given.images if one.name not in same]
     for name in (*changed, *given.removed, *(given.archive_names if changed else ())):
         known = present.get(name)
-        is_own = known is None or _tagged(name) in own or not set(known.stacks).isdisjoint(limit.stacks)
-        if _tagged(name) in of_others or not is_own:
+        is_own = known is None or tagged_name(name) in own or not set(known.stacks).isdisjoint(limit.stacks)
+        if tagged_name(name) in of_others or not is_own:
             why = "other stacks run it" if is_own else "another user has pushed it"
             message = f'cannot change the image "{name}": {why}, and {given.principal.name} is limited to the stacks {limit}'
             raise Refusal("policy.limit", message, "give the image another name or tag")
@@ -59,7 +57,7 @@ def has_limited_images(view: View) -> bool:
 
 def check_image_users(view: View, changes: Sequence[RowChange]) -> None:
     """Raise Refusal if a service starts to run an image that was pushed by a user who is limited to other stacks."""
-    limited = {_tagged(one.name): one for one in (view.cluster.images if view.cluster is not None else ()) if one.stacks}
+    limited = {tagged_name(one.name): one for one in (view.cluster.images if view.cluster is not None else ()) if one.stacks}
     for before, after in changes:
         if not isinstance(after, Service) or after.removing:
             continue
@@ -85,10 +83,4 @@ def _image_names(view: View, services: Iterable[Service], *, previous: bool = Tr
     """Return the images that services run or mount. With `previous`, include those of old tasks and of a rollback."""
     containers = [one.spec.container for row in services for one in granted_specs(view, row, previous=previous, tasks=previous)]
     mounted = (mount.source for one in containers for mount in one.mounts if mount.type is MountType.IMAGE)
-    return {*map(_tagged, mounted), *(_tagged(one.image) for one in containers)}
-
-
-def _tagged(reference: str) -> str:
-    with suppress(StackdError):
-        return image_with_tag(reference.partition("@")[0])
-    return reference
+    return {*map(tagged_name, mounted), *(tagged_name(one.image) for one in containers)}

@@ -7,6 +7,7 @@ from stackd.engine.admit.inputs import PutSource, SetImages, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, PushedImage, SourceKind
 from stackd.manager.images.retention import expired_images, retained_images
+from stackd.manager.views.pushed_images import pushed_image_problems
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec
 
 
@@ -37,3 +38,29 @@ def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_r
     assert cluster.submit(UpdateCluster(principal=TEST_USER, pushed_image_retention_ns=Duration(-1))).code == "cluster.setting"
     cluster.submit(UpdateCluster(principal=TEST_USER, pushed_image_retention_ns=HOUR))
     assert expired_images(cluster.view, later) == ("unused:1",)
+
+
+def test_push_at_the_limit_is_announced_and_evicts_the_oldest_unneeded_image_only_with_a_retention_period() -> None:
+    cluster = ToyCluster()
+
+    def push(*tags: int):
+        images = tuple(PushedImage(name=f"web:{tag}", content="c", size_bytes=1, pushed_at=cluster.now) for tag in tags)
+        return cluster.submit(SetImages(images=images, principal=TEST_USER))
+
+    def hints() -> list[str]:
+        return [one.next for one in pushed_image_problems(cluster.view, cluster.now)]
+
+    push(*range(100))
+    cluster.run(a_spec("docker.io/library/web:0"))
+    assert hints() == []
+    push(*range(100, 160))
+    assert "--pushed-image-retention 720h`" in hints()[0]
+    assert "`stackd image rm --pushed web:1`" in hints()[0]
+    push(*range(160, 256))
+    assert push(256).code == "cluster.setting"
+
+    cluster.submit(UpdateCluster(principal=TEST_USER, pushed_image_retention_ns=HOUR))
+    assert hints() == []
+    assert push(*range(300, 540)).code == "cluster.setting", "the latest pushes stay"
+    push(1, 256)
+    assert {one.name for one in cluster.view.cluster.images} == {f"web:{tag}" for tag in range(257) if tag != 2}
