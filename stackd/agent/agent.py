@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
+from stackd.agent.disk_keeper import DiskKeeper
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.ingress import IngressNode
@@ -36,6 +37,7 @@ from stackd.api.agent.messages import (
 from stackd.base.errors import Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SteadyClock
+from stackd.engine.state.disks import ConsumerKind
 from stackd.engine.state.values import NodeDescription
 from stackd.util.retry import wait_event
 
@@ -88,6 +90,7 @@ class Agent:
         self._restored = asyncio.Event()
         """Set once the tasks of the previous agent process have been loaded."""
         self._offline: OfflineMode | None = None
+        self._disk_keeper: DiskKeeper | None = None
         self._connection_task: asyncio.Task[None] | None = None
 
     @property
@@ -121,6 +124,10 @@ class Agent:
     async def local_logs(self) -> NodeLogs:
         """Return a reader of this node's logs. Raises Unavailable if the executor doesn't start."""
         return NodeLogs(await self._restored_tasks(), self._archive)
+
+    async def remove_layers(self) -> int:
+        """Remove the layers of all ended tasks if a disk is filling, and return the bytes gained."""
+        return await self._disk_keeper.remove_layers() if self._disk_keeper is not None else 0
 
     def ingress_latency_seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent ingress route changes took to go live, in seconds."""
@@ -229,6 +236,11 @@ class Agent:
         group.create_task(self._describer.monitor_health(self._heartbeats.send_now), name="health")
         if (collector := self._executor.images.collector) is not None:
             group.create_task(collector.run(self._describer.disk_percent), name="image collector")
+        if (storage := self._executor.storage) is not None:
+            own = {ConsumerKind.LOGS: self._host.log_archive, ConsumerKind.PUSHED_IMAGES: self._host.contents}
+            directories = {kind: path for kind, path in own.items() if path is not None}
+            self._disk_keeper = DiskKeeper(storage, tasks, self._describer, self._clock, directories)
+            group.create_task(self._disk_keeper.run(), name="disk keeper")
         if self._archive is not None:
             group.create_task(self._archive.run(), name="log archive")
         if self._host.offline is not None and self._host.monitor is not None:

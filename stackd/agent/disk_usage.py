@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
-from stackd.engine.state.disks import DiskUsage
+from msgspec.structs import replace
+
+from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
 
 
 def measure_disks(directories: Iterable[str]) -> tuple[DiskUsage, ...]:
@@ -40,3 +43,27 @@ def is_worth_reporting(reported: Sequence[DiskUsage], measured: Sequence[DiskUsa
         or abs(old.inodes_percent - new.inodes_percent) > 1
         for old, new in zip(reported, measured, strict=True)
     )
+
+
+def largest_consumer(disk: DiskUsage, consumers: Iterable[DiskConsumer]) -> DiskConsumer:
+    """Add up the consumers on a disk by kind and name, and return the largest. The unexplained rest counts as one."""
+    device = _device_of(disk.path)
+    totals: dict[tuple[ConsumerKind, str], DiskConsumer] = {}
+    for one in sorted(consumers, key=lambda one: one.size_bytes):
+        if _device_of(one.path) == device:
+            known = totals.get((one.kind, one.name))
+            totals[one.kind, one.name] = replace(one, size_bytes=one.size_bytes + (known.size_bytes if known else 0))
+    rest = disk.used_bytes - sum(one.size_bytes for one in totals.values())
+    mount = next(path for path in _upwards(disk.path) if os.path.ismount(path))
+    other = DiskConsumer(kind=ConsumerKind.OTHER, path=str(mount), size_bytes=rest)
+    return max((*totals.values(), other), key=lambda one: one.size_bytes)
+
+
+def _device_of(path: str) -> int:
+    """Return the device of a path, or of its nearest parent that this user can see."""
+    return next(one.stat().st_dev for one in _upwards(path) if os.path.exists(one))
+
+
+def _upwards(path: str) -> tuple[Path, ...]:
+    resolved = Path(os.path.realpath(path))
+    return resolved, *resolved.parents

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -20,7 +20,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.disks import DiskConsumer, DiskUsage
 from stackd.engine.state.node_features import FETCHES_FILES, SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
@@ -65,7 +65,8 @@ class NodeDescriber:
         self._has_backup_cache = has_backup_cache
         self._monitor = monitor
         self._health = NodeHealth()
-        self._disks: tuple[DiskUsage, ...] = ()
+        self.disks: tuple[DiskUsage, ...] = ()
+        self._largest: Mapping[str, DiskConsumer] = {}
 
     @property
     def condition(self) -> NodeCondition | None:
@@ -74,7 +75,11 @@ class NodeDescriber:
 
     def disk_percent(self) -> float:
         """Return the usage of this node's fullest disk."""
-        return max((disk.fullest_percent for disk in self._disks), default=0.0)
+        return max((disk.fullest_percent for disk in self.disks), default=0.0)
+
+    def set_largest_consumers(self, largest: Mapping[str, DiskConsumer]) -> None:
+        """Report what takes the most space, by the path of each disk that is filling up."""
+        self._largest, self.is_stale = largest, True
 
     async def refresh(self) -> NodeDescription | None:
         """Collect the node's platform, resources, features and warnings again, and return the description if it has changed.
@@ -102,7 +107,7 @@ class NodeDescriber:
         description = msgspec.structs.replace(
             description,
             features=tuple(features),
-            disks=self._disks,
+            disks=tuple(msgspec.structs.replace(one, largest=self._largest.get(one.path)) for one in self.disks),
             boot=self.description.boot,
             data_path_address=self._data_path_address(),
         )
@@ -123,8 +128,8 @@ class NodeDescriber:
             except OSError as exc:
                 condition = NodeCondition(reason=f"data directory is not writable ({exc.strerror})")
         self._health.record_probe(condition, asyncio.get_running_loop().time())
-        if is_worth_reporting(self._disks, disks := measure_disks(self._executor.data_directories)):
-            self._disks, self.is_stale = disks, True
+        if is_worth_reporting(self.disks, disks := measure_disks(self._executor.data_directories)):
+            self.disks, self.is_stale = disks, True
 
     async def monitor_health(self, on_change: Callable[[], None]) -> None:
         """Probe the node's health until cancelled, and call `on_change` whenever `condition` changes."""

@@ -42,6 +42,8 @@ class HostOptions(NamedTuple):
     access_log: Path | None = None
     log_archive: Path | None = None
     """The directory that keeps the logs of removed tasks."""
+    contents: Path | None = None
+    """The directory with the archives of pushed images, which is measured on a filling disk."""
     offline: OfflineSettings | None = None
     """With this and `monitor`, the node looks after its tasks while it has no leader."""
     dashboard: DashboardSocket | None = None

@@ -131,7 +131,10 @@ class Node:
 
         dashboard = self._new_dashboard()
         images = ImageHandlers(
-            supervisor.data_dir, login_for, lambda: supervisor.executor.images.collector if supervisor.executor else None
+            supervisor.data_dir,
+            login_for,
+            lambda: supervisor.executor.images.collector if supervisor.executor else None,
+            lambda: supervisor.agent,
         )
         own = RpcRouter(
             handlers_of(

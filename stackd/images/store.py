@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -122,13 +122,17 @@ class ImageStore:
         return tuple(
             StoredImage(
                 image,
-                sum(self._size(layer) for layer in set(image.layers)),
+                self.size_of([image]),
                 tuple(task for id, task, has_ended in claims if id == image.id and not has_ended),
                 tuple(task for id, task, has_ended in claims if id == image.id and has_ended),
                 self._file(image.name).stat().st_mtime,
             )
             for image in sorted(self._images(), key=lambda image: image.name)
         )
+
+    def size_of(self, images: Iterable[Image]) -> int:
+        """Return the bytes that the images take together. A shared layer counts once."""
+        return sum(map(self._size, {layer for image in images for layer in image.layers}))
 
     def layer_dirs(self, image: Image) -> tuple[str, ...]:
         """Return an image's overlayfs lower directories, top layer first. A repeated layer appears only at its highest

@@ -244,6 +244,7 @@ class FakeExecutor:
         self.images = FakeImages(host)
         self.data_directories: tuple[str, ...] = ()
         self.migration = None
+        self.storage = None
 
     async def start(self) -> None:
         self._host.set_agent_running(True)

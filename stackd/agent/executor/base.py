@@ -19,6 +19,7 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
+from stackd.agent.executor.storage import StorageBackend
 from stackd.api.agent.messages import Assignment, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
@@ -347,6 +348,11 @@ class Executor(Protocol):
     @property
     def name(self) -> str:
         """Return the executor's name: `docker` or `process`."""
+        ...
+
+    @property
+    def storage(self) -> StorageBackend | None:
+        """Return the access to the tasks' disk space, or None if they take none."""
         ...
 
     @property

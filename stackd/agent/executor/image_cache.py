@@ -1,7 +1,7 @@
 """Garbage collection of the images that stackd has put on a node.
 
-An image is removed only if no task uses it, no service or rollback needs it, and the node can fetch it again. Images that a
-user built, pulled or loaded with Docker are never touched.
+An image is removed only if no task uses it, and no service or rollback needs it. Unless space is needed, the node must also be
+able to fetch it again. Images that a user built, pulled or loaded with Docker are never touched.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class CollectedImages(NamedTuple):
 class ImageCache(Protocol):
     """The images that an executor has pulled, or fetched from the cluster."""
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
         """Remove the images that can be fetched again, have been unused for `unused_seconds`, and have no name in `retained`.
-        Names are normalized. Raises StackdError.
+        With `last_copies`, remove also those that can't. Names are normalized. Raises StackdError.
         """
         ...
 
@@ -83,16 +83,19 @@ class ImageCollector:
                 continue
             collected_at = loop.time()
             try:
-                await self.collect(PRESSURE_UNUSED_SECONDS if is_filling else UNUSED_SECONDS)
+                await self.collect(PRESSURE_UNUSED_SECONDS if is_filling else UNUSED_SECONDS, last_copies=is_filling)
             except (StackdError, OSError) as error:
                 log.warning("failed to collect unused images: reason=%s", error)
             except Exception:  # a bug in housekeeping must not stop the agent
                 log.exception("failed to collect unused images")
 
-    async def collect(self, unused_seconds: float) -> CollectedImages:
-        """Remove the images that have been unused for `unused_seconds`. Raises StackdError."""
+    async def collect(self, unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
+        """Remove the images that have been unused for `unused_seconds`. `last_copies` includes those that can't be fetched
+        again, once the leader has said which are needed. Raises StackdError.
+        """
+        last_copies = last_copies and self.retained is not None
         async with self._lock:
-            collected = await self._cache.remove_unused(self.retained or frozenset(), unused_seconds)
+            collected = await self._cache.remove_unused(self.retained or frozenset(), unused_seconds, last_copies=last_copies)
         if collected.names:
             log.info("removed unused images: images=%s freed_bytes=%s", ",".join(collected.names), collected.freed_bytes)
         return collected

@@ -178,7 +178,10 @@ class TaskDirectory:
         cause = "the task's monitor process was killed or the host went down"
         rebooted = self._has_host_rebooted()
         text = f"code={KILLED_CODE}\noom=0\nat={at}\ninterrupted={rebooted:d}\nerror={cause}\n"
-        write_atomic(self.path / "exit", text.encode())
+        try:
+            write_atomic(self.path / "exit", text.encode())
+        except OSError as error:  # a task that has filled the disk must end before its layer can go
+            log.info("failed to record the end of a task: task=%s error=%s", self.path.name, error)
         return exit_of(KILLED_CODE, at=at, cause=cause, is_interrupted=rebooted)
 
     def _has_host_rebooted(self) -> bool:
@@ -194,6 +197,15 @@ class TaskDirectory:
         except OSError:
             return ""
         return next((line.strip() for line in reversed(lines) if line.strip()), "")
+
+    @property
+    def layer(self) -> list[Path]:
+        """Return the directories with what the task has written outside its volumes."""
+        return [self.path / name for name in ("upper", "work", "tmp", "home")]
+
+    def remove_layer(self) -> None:
+        for path in self.layer:
+            _remove_tree(path)
 
     def remove(self) -> None:
         _remove_tree(self.path)

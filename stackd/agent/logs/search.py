@@ -17,7 +17,7 @@ from stackd.api.agent.logs import WARNING, LogFilter, LogLookup, LogResults, Log
 from stackd.api.agent.messages import LogLine, LogRequest
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Instant
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.util.merge import Blocks, in_batches, merge_by_time
 
 log = logging.getLogger(__name__)
@@ -51,7 +51,9 @@ class NodeLogs:
         """
         matcher = LineMatcher(LogFilter(since_ns=request.since_ns, until_ns=request.until_ns, grep=request.grep))
         runner = self._tasks.runner(request.task_id)
-        if runner is not None and not runner.is_removed:
+        if runner is not None and is_terminal(runner.status.state) and (archived := await self._archived_of(runner)):
+            blocks = in_search_thread(scan(archived[0].files, matcher, request.tail))  # its container went to free space
+        elif runner is not None and not runner.is_removed:
             blocks = read_matching(runner.controller.logs, matcher, follow=request.follow, tail=request.tail)
         elif archived := [one for one in await self._archived(None) if one.task.id == request.task_id]:
             blocks = in_search_thread(scan(archived[0].files, matcher, request.tail))
@@ -100,12 +102,16 @@ class NodeLogs:
             async for block in blocks:
                 is_empty = is_empty and not block
                 yield block
-        if is_empty and or_archived and runner.assignment.desired is TaskState.REMOVE:
-            task = runner.assignment
-            for one in await self._archived(LogSelector(stack=task.stack, service=task.service, task=task.id)):
+        may_be_archived = or_archived if runner.assignment.desired is TaskState.REMOVE else is_terminal(runner.status.state)
+        if is_empty and may_be_archived:
+            for one in await self._archived_of(runner):
                 async with aclosing(in_search_thread(scan(one.files, matcher, tail))) as blocks:
                     async for block in blocks:
                         yield block
+
+    async def _archived_of(self, runner: TaskRunner) -> list[ArchivedLog]:
+        task = runner.assignment
+        return await self._archived(LogSelector(stack=task.stack, service=task.service, task=task.id))
 
     async def _archived(self, selector: LogSelector | None) -> list[ArchivedLog]:
         if self._archive is None:

@@ -17,6 +17,7 @@ from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
+from stackd.agent.executor.storage import StorageBackend
 from stackd.agent.tasks.next_action import LocalOrders, Operation, Presence, Surroundings, Wait, next_action
 from stackd.agent.tasks.operations import TaskHooks, TaskOperations
 from stackd.agent.tasks.progress import TaskProgress
@@ -61,6 +62,9 @@ class TaskRunner:
         self._node = node
         self._operations = TaskOperations(task, controller, context, hooks)
         self._orders = LocalOrders()
+        self._archive_log = hooks.archive_log
+        self._removing = asyncio.Lock()
+        """Keeps `remove_layer` away from a new container that gets this task's ID."""
         self._released = False
         self._running: Operation | Wait | None = None
         self._scope: asyncio.Timeout | None = None
@@ -131,6 +135,12 @@ class TaskRunner:
             self._orders.is_discarded, self._orders.is_restarting = True, False
             self._task.set_assignment(msgspec.structs.replace(self.assignment, desired=TaskState.REMOVE))
             self.reconsider()
+
+    async def remove_layer(self, storage: StorageBackend) -> None:
+        """Free the disk space of the task if it has ended. Raises StackdError or OSError."""
+        async with self._removing:
+            if is_terminal(self.status.state) and not self.is_removed:
+                await storage.remove_layer(self.assignment.id, self._archive_log)
 
     def set_restarting(self, is_restarting: bool) -> None:
         """If True, make `run()` return once the finished task is gone from the host, for a new runner to take its place."""
@@ -238,7 +248,8 @@ class TaskRunner:
             case Operation.STOP_WITHOUT_NETWORK:
                 await self._operations.stop_without_network()
             case Operation.REMOVE:
-                await self._operations.remove()
+                async with self._removing:
+                    await self._operations.remove()
             case Operation.FORGET:
                 if not self.is_restarting:
                     self._task.forget()

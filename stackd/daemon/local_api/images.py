@@ -37,6 +37,7 @@ from stackd.daemon.roles.base import NO_CLUSTER
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 
 if TYPE_CHECKING:
+    from stackd.agent.agent import Agent
     from stackd.agent.executor.image_cache import ImageCollector
     from stackd.images.logins import RegistryLogin
     from stackd.images.model import Image
@@ -51,6 +52,7 @@ class ImageHandlers:
         data_dir: DataDir,
         login_for: Callable[[str], RegistryLogin | None],
         collector: Callable[[], ImageCollector | None],
+        agent: Callable[[], Agent | None],
     ) -> None:
         """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it, and
         `collector` the image collector of the running executor.
@@ -58,6 +60,7 @@ class ImageHandlers:
         self._data_dir = data_dir
         self._login_for = login_for
         self._collector = collector
+        self._agent = agent
 
     @handles(LIST_IMAGES)
     async def list(self, request: Empty, caller: Caller) -> Images:
@@ -125,13 +128,16 @@ class ImageHandlers:
 
     @handles(PRUNE_IMAGES)
     async def prune(self, request: PruneImagesRequest, caller: Caller) -> PrunedImages:
-        """Remove unused images. On Docker, only those that stackd has added and can fetch again are removed."""
-        identity, collector = self._data_dir.saved_identity, self._collector()
+        """Remove unused images, on Docker only those that stackd has added. On a filling disk, ended tasks' layers go first."""
+        identity, collector, agent = self._data_dir.saved_identity, self._collector(), self._agent()
         if identity is not None and identity.executor != PROCESS and collector is not None and not request.loaded:
-            collected = await collector.collect(0.0)
-            return PrunedImages(images=collected.names, freed_bytes=collected.freed_bytes)
-        images, freed = await asyncio.to_thread(lambda: self._store().prune(loaded=request.loaded))
-        return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
+            layers = await agent.remove_layers() if agent is not None else 0
+            collected = await collector.collect(0.0, last_copies=True)
+            return PrunedImages(images=collected.names, freed_bytes=layers + collected.freed_bytes)
+        store = await asyncio.to_thread(self._store)
+        layers = await agent.remove_layers() if agent is not None else 0
+        images, freed = await asyncio.to_thread(store.prune, loaded=request.loaded)
+        return PrunedImages(images=tuple(image.name for image in images), freed_bytes=layers + freed)
 
     def _store(self) -> ImageStore:
         """Return the node's own image store. Raises Refused with daemon.no_cluster, image.engine (Docker manages this node's

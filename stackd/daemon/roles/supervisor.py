@@ -453,6 +453,7 @@ class Supervisor:
                     access_log=self.data_dir.path / "access.log",
                     dashboard=dashboard,
                     log_archive=self.data_dir.task_logs,
+                    contents=self.data_dir.contents,
                     offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
                 ),
             )

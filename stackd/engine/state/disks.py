@@ -2,12 +2,36 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+import enum
+from typing import Annotated, ClassVar
 
+from stackd.base.levels import since
 from stackd.base.records import Record
 
 FILLING_PERCENT = 85
 """Usage of a disk's space or inodes from which it is reported as a problem."""
+
+NEARLY_FULL_PERCENT = 95
+
+
+class ConsumerKind(enum.StrEnum):
+    SERVICE = "service"
+    VOLUME = "volume"
+    IMAGES = "images"
+    LOADED_IMAGES = "loaded-images"
+    PUSHED_IMAGES = "pushed-images"
+    LOGS = "logs"
+    DOCKER = "docker"
+    OTHER = "other"
+
+
+class DiskConsumer(Record):
+    """Something that takes space in the directory `path`. Only services and volumes have a `name`."""
+
+    kind: ConsumerKind
+    path: str
+    size_bytes: int
+    name: str = ""
 
 
 class DiskUsage(Record):
@@ -19,6 +43,8 @@ class DiskUsage(Record):
     used_bytes: int
     free_bytes: int
     inodes_percent: int = 0
+    largest: Annotated[DiskConsumer | None, since(8)] = None
+    """It is measured only while the disk is filling up."""
 
     @property
     def percent(self) -> float:

@@ -2,18 +2,43 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from stackd.api.views import DiskView, ProblemView
 from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
-from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.disks import NEARLY_FULL_PERCENT, ConsumerKind, DiskUsage
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 
-NEARLY_FULL_PERCENT = 95
-"""Disk usage at which the low-space problem gets a more urgent text, which triggers a new notification."""
+_CONSUMERS = {
+    ConsumerKind.SERVICE: (
+        "what {name} has written outside its volumes",
+        "run `stackd stop {name}` and `stackd start {name}` to discard those files",
+    ),
+    ConsumerKind.VOLUME: ("the volume {name}", "enlarge the disk of {node}, or delete data that you don't need from {path}"),
+    ConsumerKind.IMAGES: (
+        "images",
+        "run `stackd image prune` on {node}; services and rollbacks need the images that stay, so then enlarge the disk",
+    ),
+    ConsumerKind.LOADED_IMAGES: ("unused images that were loaded from archives", "run `stackd image prune --all` on {node}"),
+    ConsumerKind.PUSHED_IMAGES: (
+        "pushed images and files",
+        "choose old images in `stackd image ls --pushed`, and remove them with `stackd image rm --pushed NAME`",
+    ),
+    ConsumerKind.LOGS: ("the logs of removed tasks", "run `stackd cluster update --log-max-size {quarter}m` to keep fewer"),
+    ConsumerKind.DOCKER: (
+        "Docker's build cache, and images and containers that stackd didn't create",
+        "run `docker builder prune` on {node}, and `docker system df -v` to find what else to remove",
+    ),
+    ConsumerKind.OTHER: (
+        "files outside of images, tasks and volumes",
+        "find them with `du -xh -d 3 {path} | sort -h` on {node} and delete some, or enlarge the disk",
+    ),
+}
+"""The description of each kind of consumer, and the way to free its space."""
 
 
 def disk_view(disk: DiskUsage) -> DiskView:
@@ -41,12 +66,24 @@ def disk_problems(view: View, _now: Instant) -> Iterator[ProblemView]:
                 usage = f"{disk.inodes_percent}% of its inodes are used"
             else:
                 usage = f"{int(disk.percent)}% used, {format_binary_size(disk.free_bytes) or '0B'} free"
+            largest, hint = _largest_and_hint(disk, name)
             yield ProblemView(
                 level="act",
                 kind="disk",
                 subject=name,
                 what=f"the disk of {disk.path} on node {name} {state}",
-                why=usage + (" at the last report" if status.state is NodeState.DOWN else ""),
-                next=f"free space on {name} or enlarge the disk; `stackd image prune` there removes unused images",
+                why=usage + (" at the last report" if status.state is NodeState.DOWN else "") + largest,
+                next=hint,
                 remind_daily=True,
             )
+
+
+def _largest_and_hint(disk: DiskUsage, node: str) -> tuple[str, str]:
+    """Return a clause that names a disk's largest consumer if that is known, and the way to free space."""
+    if disk.inodes_percent > disk.percent:
+        return "", f"find the folders with the most files with `du -x --inodes -d 4 / {shlex.quote(disk.path)}` on {node}"
+    if (one := disk.largest) is None:
+        return "", f"free space on {node} or enlarge the disk; `stackd image prune` there removes unused images"
+    values = {"name": one.name, "node": node, "path": shlex.quote(one.path), "quarter": max(1, one.size_bytes // 4 >> 20)}
+    what, hint = (text.format(**values) for text in _CONSUMERS[one.kind])
+    return f"; the largest part, {format_binary_size(one.size_bytes)}, is {what}", hint

@@ -81,6 +81,22 @@ def test_image_stays_unless_stackd_added_it_and_can_pull_it_again(
     assert bench.dockerd.docker("images", "--quiet", name)
 
 
+def test_last_copy_goes_for_space_once_the_leader_has_said_that_nothing_needs_it(
+    bench: DockerHarness, registry: Registry, run: Run
+) -> None:
+    name = f"{registry.address}/shop:1"
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            await use_once(executor, name)
+            registry.delete_manifests()
+            for retained, removed in ((None, ()), ({name}, ()), (set(), (name,))):
+                executor.images.collector.retained = retained
+                assert (await executor.images.collector.collect(0, last_copies=True)).names == removed
+
+    run(scenario)
+
+
 def log_config_of_a_task(bench: DockerHarness, run: Run) -> object:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:

@@ -346,3 +346,5 @@ def test_unused_image_is_collected_unless_it_is_retained_or_cannot_be_pulled_aga
             del registry.blobs[image.digest]
         assert asyncio.run(cache.remove_unused(set(), 0)).names == ((image.name,) if is_in_registry else ())
     assert (store.find(image.name) is None) == is_in_registry
+    asyncio.run(cache.remove_unused(set(), 0, last_copies=True))
+    assert store.find(image.name) is None

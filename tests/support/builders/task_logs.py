@@ -45,6 +45,7 @@ class LoggedTask:
     def __init__(self, task_id, files=None, lines=(), service="shop_web", slot=1):
         stack = service.partition("_")[0]
         self.assignment = msgspec.structs.replace(an_assignment(task_id), stack=stack, service=service, slot=slot)
+        self.status = self.assignment.status
         self.controller = self
         self.files = files
         self.lines = lines

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.disk_usage import is_worth_reporting, measure_disks
+from stackd.agent.disk_usage import is_worth_reporting, largest_consumer, measure_disks
 from stackd.agent.executor.image_cache import PRESSURE_UNUSED_SECONDS, UNUSED_SECONDS, CollectedImages, ImageCollector
+from stackd.agent.executor.storage import measure_directory
 from stackd.base.errors import StackdError
-from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
 from stackd.simulation.loop import run
 
 
@@ -31,11 +32,28 @@ def test_disk_usage_is_reported_when_it_changes_by_a_percentage_point_or_crosses
     assert is_worth_reporting(reported, measured) == is_reported
 
 
+@pytest.mark.parametrize(("used", "expected"), [(120, (ConsumerKind.SERVICE, 60)), (200, (ConsumerKind.OTHER, 90))])
+def test_largest_consumer_adds_up_a_services_tasks_and_ignores_other_disks(tmp_path: Path, used: int, expected: object) -> None:
+    task = DiskConsumer(kind=ConsumerKind.SERVICE, path=str(tmp_path), size_bytes=30, name="shop_web")
+    volume = DiskConsumer(kind=ConsumerKind.VOLUME, path=str(tmp_path), size_bytes=50, name="shop_data")
+    elsewhere = DiskConsumer(kind=ConsumerKind.IMAGES, path="/proc", size_bytes=999)
+    found = largest_consumer(DiskUsage(path=str(tmp_path), used_bytes=used, free_bytes=0), [task, volume, task, elsewhere])
+    assert (found.kind, found.size_bytes) == expected
+
+
+def test_directory_is_measured_without_following_links_or_counting_a_file_twice(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"x" * 1_000_000)
+    (tmp_path / "same").hardlink_to(tmp_path / "file")
+    (tmp_path / "link").symlink_to("/usr")
+    assert measure_directory(ConsumerKind.VOLUME, tmp_path).size_bytes == pytest.approx(1_000_000, rel=0.05)
+
+
 class FailingCache:
     def __init__(self) -> None:
         self.ages: list[float] = []
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
+        assert last_copies == (unused_seconds == PRESSURE_UNUSED_SECONDS)
         self.ages.append(unused_seconds)
         raise StackdError("agent.docker.image", "no answer")
 

@@ -39,6 +39,7 @@ from stackd.agent.executor.docker.network_limits import PORTS_HELD_BY_DOCKER, Ne
 from stackd.agent.executor.docker.orphans import describe_orphans
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
+from stackd.agent.executor.docker.storage import DockerStorage
 from stackd.agent.executor.docker.volumes import DockerVolumes
 from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, REMOVES_VOLUMES
@@ -110,6 +111,7 @@ class DockerExecutor:
         self.volumes = DockerVolumes(self._engine)
         self.images = self._host.images
         self.migration = self._host.migration
+        self.storage = DockerStorage(self._host, state_dir / "ended-volumes.json")
 
     @property
     def name(self) -> str:

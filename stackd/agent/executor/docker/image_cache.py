@@ -62,6 +62,8 @@ class DockerImageCache:
         self._pushed = pushed
         self._file = file
         self._owned = _read(file)
+        self.added = self._owned.keys()
+        """A live view of the IDs of the images that stackd has added."""
         self._unavailable = UnavailableImages()
 
     @contextlib.asynccontextmanager
@@ -89,7 +91,7 @@ class DockerImageCache:
             log.warning("failed to list images, so the new image will not be removed when unused: reason=%s", error.message)
             return None
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
         if not self._owned:
             return CollectedImages()
         owned, removed = dict(self._owned), []
@@ -101,16 +103,19 @@ class DockerImageCache:
                     self._owned.pop(id, None)
                 elif id in used or id in retained or not retained.isdisjoint(image.names):
                     self._owned[id] = msgspec.structs.replace(entry, used_at=time.time())
-                elif time.time() - entry.used_at >= unused_seconds and await self._remove_if_fetchable(image, entry):
-                    self._owned.pop(id, None)
-                    removed.append(image)
+                elif time.time() - entry.used_at >= unused_seconds:
+                    may_go = last_copies or await self._can_be_fetched(image, entry)
+                    if may_go and await self._remove(image):
+                        self._owned.pop(id, None)
+                        removed.append(image)
         self._save()
         names = tuple(min(image.tags or image.digests, default=image.id) for image in removed)
         return CollectedImages(names, sum(image.size_bytes for image in removed))
 
-    async def _remove_if_fetchable(self, image: _Listed, entry: _Owned) -> bool:
-        if not (self._is_in_cluster(image) if entry.is_pushed else await self._is_in_registry(image)):
-            return False
+    async def _can_be_fetched(self, image: _Listed, entry: _Owned) -> bool:
+        return self._is_in_cluster(image) if entry.is_pushed else await self._is_in_registry(image)
+
+    async def _remove(self, image: _Listed) -> bool:
         try:
             await self._call(Lane.REMOVE, lambda client: _remove_image(client, image))
         except DockerApiError as error:

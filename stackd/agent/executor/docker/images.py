@@ -39,6 +39,7 @@ class DockerImages:
         self._pulls = ImagePulls(self._start_pull, logins.find)
         self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
         self.collector = ImageCollector(self._cache)
+        self.added = self._cache.added
 
     def _start_pull(self, image: str, platform: str) -> Future[None]:
         async def pull() -> None:

@@ -22,6 +22,7 @@ from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.orphans import stop_orphans
 from stackd.agent.executor.process.plan.build import volume_data
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
+from stackd.agent.executor.process.storage import ProcessStorage
 from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.ids import TaskId
 from stackd.engine.state.data_identity import (
@@ -51,6 +52,7 @@ class ProcessExecutor:
         self.volumes = ProcessVolumes(self._host)
         self.images = self._host.images
         self.migration = None
+        self.storage = ProcessStorage(self._host)
 
     def _detect_groups(self, state_dir: Path, cgroup_root: Path) -> CgroupDriver | None:
         data_id = hashlib.sha256(os.fsencode(state_dir)).hexdigest()[:12]

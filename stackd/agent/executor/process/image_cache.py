@@ -26,16 +26,16 @@ class ProcessImageCache:
         self._pushed = pushed
         self._unavailable = UnavailableImages()
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
         until = time.time() - unused_seconds
         unused = [
             one.image
             for one in await asyncio.to_thread(self._store.list_images)
             if not (one.used_by or one.exited_tasks or one.image.is_loaded)
             and one.used_at <= until
-            and retained.isdisjoint((one.image.name, _by_digest(one.image), f"sha256:{one.image.id}"))
+            and retained.isdisjoint(names_of(one.image))
         ]
-        names = {image.name for image in unused if await self._can_be_fetched(image)}
+        names = {image.name for image in unused if last_copies or await self._can_be_fetched(image)}
         if not names:
             return CollectedImages()
         removed, freed_bytes = await asyncio.to_thread(self._store.prune, unused_seconds=unused_seconds, among=names)
@@ -57,6 +57,11 @@ class ProcessImageCache:
             self._unavailable.add(name, error.message)
             return False
         return True
+
+
+def names_of(image: Image) -> tuple[str, ...]:
+    """Return the names under which a service may need an image."""
+    return image.name, _by_digest(image), f"sha256:{image.id}"
 
 
 def _by_digest(image: Image) -> str:

@@ -209,7 +209,7 @@ def prune(invocation: Invocation, loaded: bool) -> None:
     """Remove images that no task has used recently.
 
     Pulled images are removed automatically after a week without use, or sooner if the disk is 80% full. On a node with Docker,
-    only the images that stackd has added and can fetch again are removed.
+    only the images that stackd has added are removed. On such a full disk, the files of ended tasks go too.
     """
     with invocation.local_daemon() as daemon:
         pruned = daemon.call(PRUNE_IMAGES, PruneImagesRequest(loaded=loaded))
