@@ -115,6 +115,9 @@ class Run:
             serving = " ".join(sorted(f"v{one.build.number}" for one in self.serving()))
             self._trace(f"{self.world.now():6.1f} [{serving:11}] {' '.join(map(str, words))}")
 
+    def keep_checks(self, kind):
+        self._checks = [one for one in self._checks if isinstance(one, kind)]
+
     def notify(self, event, *details):
         if details:
             self.log(event, *details)

@@ -25,6 +25,9 @@ from tests.explore.simulated import SimulatedWorld
 
 LONGEST_DELAY_SECONDS = 16
 
+LOSS, LOSS_SPREAD = Step("lose-all"), 6
+"""The rebuild that follows each sequence with rows. In a spread search, it follows one of this many pairs."""
+
 SPREAD = sum(shape.is_generated for shape in SHAPES.values())
 """A pair of operations that isn't tried everywhere is tried on one of this many shapes."""
 
@@ -157,7 +160,13 @@ class _Walk:
             try:
                 extend(argument)
                 is_thorough = not self._search.is_spread or self._search.sample or len(self._steps) == 1
-                self._advance(self._run.finish(only_if_needed=not is_thorough))
+                if self._steps[-1] == LOSS:
+                    self._advance(self._run.settle(quiet_seconds=1))
+                else:
+                    if self._run.shape.has_rows and (is_thorough or self._is_turn_for_loss()):
+                        self._advance(self._run.settle())
+                        self._branch(self._perform, LOSS)
+                    self._advance(self._run.finish(only_if_needed=not is_thorough))
             except NotApplicable:
                 if len(self._run.violations) == known:
                     return
@@ -168,6 +177,9 @@ class _Walk:
             self._report(Result.of(self._run.shape, self._steps, self._run.violations))
 
         call_in_copy(branch)
+
+    def _is_turn_for_loss(self):
+        return (zlib.crc32(repr(self._steps).encode()) + self._search.seed) % LOSS_SPREAD == 0
 
     def _perform(self, step):
         self._steps.append(step)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from tests.explore.run import Step
-from tests.explore.search import simulation
+from tests.explore.search import replay, simulation
 from tests.explore.shapes import DEADLINE_SECONDS, SHAPES
 
 
@@ -57,3 +57,20 @@ def test_a_doubtful_snapshot_waits_for_a_person_who_may_choose_an_empty_start(de
     advance(run.perform(Step("release")))
     advance(run.wait(10))
     assert run.serving()
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "migrated good back-up undo lose-all",
+        "declared rebuild-from-git back-up-by-hand rebuild-from-git",
+        "declared rebuild-from-git back-up-by-hand back-up rebuild-from-git",
+        "data lose-disk release back-up lose-all",
+    ],
+)
+def test_a_rebuild_gets_the_current_data_that_the_plan_has_promised(scenario):
+    trace = []
+    assert not replay(scenario, trace=trace.append)
+    (*_, plan) = (line for line in trace if "rebuild_planned" in line)
+    is_trial = scenario.endswith("by-hand rebuild-from-git")
+    assert ("RestoredVolumeView" in plan, "GapKind.DATA" in plan) == (True, is_trial)

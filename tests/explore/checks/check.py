@@ -72,6 +72,9 @@ class Check:
     def previewed(self, services):
         """Observe the names of the services that the next command says it will change."""
 
+    def rebuild_planned(self, plan):
+        """Observe the result of `plan --rebuild` at the moment at which all hosts are lost."""
+
     def node_left(self, node): ...
 
     def redefined(self, service, before, after):

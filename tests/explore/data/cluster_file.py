@@ -3,24 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 
 from stackd.api.control.cluster_file import (
     BIND_NODE,
     EXPORT_CLUSTER,
+    PLAN_REBUILD,
     SET_RECOVERY_KEY,
     BindNodeRequest,
     ExportRequest,
     RecoveryKeyRequest,
 )
 from stackd.api.control.service import SYNC, SyncRequest
+from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from tests.explore.checks.rebuilds import Rebuilds
 from tests.explore.data.operations import data_operation
 from tests.explore.data.world import VOLUME
+from tests.explore.operations import operation
 from tests.explore.world import NODES
 from tests.support.builders.managed_cluster import RECOVERY_KEY
 
@@ -52,6 +57,10 @@ async def _approve(run):
 @declared_operation("export", lambda run: not run.world.cluster_files)
 async def export(run):
     await run.world.call(SET_RECOVERY_KEY, RecoveryKeyRequest(identity=RECOVERY_KEY))
+    await _declare(run)
+
+
+async def _declare(run):
     run.world.cluster_files |= (await run.world.call(EXPORT_CLUSTER, ExportRequest())).files
     await run.stackd("source", "add", "cluster", *_source_options(run))
     await run.wait(1)
@@ -66,9 +75,35 @@ async def edit(run):
     await _approve(run)
 
 
+async def _plan_rebuild(run):
+    """Run `plan --rebuild` until the target hasn't changed meanwhile, and permit the data that it promises."""
+    target, before = run.world.target, None
+    was_reachable, target.is_reachable = target.is_reachable, True  # the last plan that could read it counts
+    while before != (before := (*target.stored, *target.pointers)):
+        plan = await run.world.call(PLAN_REBUILD, Empty())
+    target.is_reachable = was_reachable
+    run.world.permitted += [target.stored[one.snapshot].rows.__eq__ for one in plan.volumes]
+    run.notify("rebuild_planned", plan)
+
+
+@operation("lose-all", lambda run: run.shape.has_rows)
+async def end_with_rebuild(run):
+    """Lose all hosts after a sequence on any shape with rows, and check only the promise of the plan from then on."""
+    run.keep_checks(Rebuilds)
+    run.shape = replace(run.shape, is_declared=True)
+    run.world.target.is_reachable = True
+    run.world.push(run.shape.files(run.release, run.world.program))
+    if not managing_source(run.world.cluster.view):
+        if not declaration(run.world.cluster.view).recovery_keys:
+            await run.world.call(SET_RECOVERY_KEY, RecoveryKeyRequest(identity=RECOVERY_KEY))
+        await _declare(run)
+    await rebuild(run)
+
+
 async def rebuild(run, phases=()):
     """Lose all hosts, and run the one command. The leader changes as soon as each of `phases` is stored."""
     world = run.world
+    await _plan_rebuild(run)
     for node in world.cluster.nodes:
         node.labels = ()
     await world.rebuild(keeps_disks=False)
@@ -105,5 +140,5 @@ def _passes_all_phases(run):
     return run.world.cluster_files and all(step.name in (*run.shape.prelude, "install", "good", "move") for step in run.steps)
 
 
-declared_operation("rebuild-from-git", lambda run: run.world.cluster_files)(rebuild)
+declared_operation("rebuild-from-git")(rebuild)
 declared_operation("rebuild-failing-over", _passes_all_phases)(partial(rebuild, phases=PHASES))

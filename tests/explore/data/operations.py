@@ -5,6 +5,7 @@ import re
 from functools import partial
 
 from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
+from stackd.api.control.cluster_file import SET_RECOVERY_KEY, RecoveryKeyRequest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
@@ -15,6 +16,7 @@ from tests.explore.data.world import VOLUME
 from tests.explore.operations import REFUSALS, NotApplicable, install, operation
 from tests.explore.shapes import STACK
 from tests.explore.world import NODES
+from tests.support.builders.managed_cluster import RECOVERY_KEY
 
 BACKUP_SECONDS = 85
 """The time within which a scheduled backup has been made."""
@@ -68,6 +70,8 @@ async def _stackd(run, *arguments, permits=None):
 async def add_target(run):
     run.world.saved_disks = [copy.deepcopy(run.world.disk(node)) for node in NODES]
     await run.world.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x")))
+    if not run.shape.is_declared:  # that shape gets its key only after its first backup
+        await run.world.call(SET_RECOVERY_KEY, RecoveryKeyRequest(identity=RECOVERY_KEY))
 
 
 @data_operation("back-up")
@@ -76,16 +80,22 @@ async def resume_and_await_backup(run):
     await run.wait(BACKUP_SECONDS)
 
 
+@data_operation("back-up-by-hand", lambda run: run.shape.is_declared and run.serving())
+async def back_up_by_hand(run):
+    await _stackd(run, "volume", "backup", VOLUME)
+
+
 @data_operation("move")
 async def move(run):
     await _stackd(run, "volume", "move", VOLUME, "--to", _name(_other(run)), "--detach")
 
 
 async def restore(run, node_of):
-    """Restore the latest snapshot, which must be that of the present data if it has any."""
+    """Restore the current snapshot, which must be that of the present data if it has any."""
     whole = [one for one in run.world.target.stored.values() if CONSISTENT_TAG in one.snapshot.tags]
     own = [one for one in whole if one.rows[:1] == run.world.written[:1]] or whole
-    latest = {one.era: one.rows for one in own}.values()  # a restored cluster may not know a later era
+    latest = list({one.era: one.rows for one in own}.values())  # a restored cluster may not know a later era
+    latest += filter(None, [run.shape.migrates_rows and run.world.undone_to])
 
     def is_latest(rows):
         return any(rows[: len(one)] == one for one in latest)

@@ -9,7 +9,6 @@ from unittest import mock
 
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenResponse
 from stackd.api.node import LOCAL_NODE
-from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.ids import new_id
 from stackd.daemon.recovery import restore_entry
 from stackd.engine.state.store import Store
@@ -121,10 +120,6 @@ class DataWorld(SimulatedWorld):
             node.host.volumes = node.host.volumes if keeps_disks else {}
         self.saved_log, self.saved_disks = None, []
         await self._replace_manager([])
-        if self._shape.is_declared:  # its stack file asks for the latest backup
-            self.permitted.append(
-                [one.rows for one in self.target.stored.values() if CONSISTENT_TAG in one.snapshot.tags][-1].__eq__
-            )
 
     async def _replace_manager(self, entries):
         killed, manager = self._killed, self._manager
