@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
-from stackd.engine.slots.slots import node_matches
+from stackd.engine.schedule.fit import Demand, why_unmet
+from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.disks import FILLING_PERCENT
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.stack_data import copies_in_use
 from stackd.engine.state.status import NodeStatus, Volume
-from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.rehearsal.copy import executor_of
 from stackd.spec.stack import ServiceSpec
@@ -44,8 +47,7 @@ def data_nodes(view: View, services: Sequence[ServiceSpec], copies: Sequence[Vol
     """Return the nodes that can restore the volumes and run their users, those without the originals first. Raises Refused if
     there is none.
     """
-    users = [one for one in services if persistent_volumes(one.task)]
-    able = [one for one in _nodes_for(view, users) if BACKUP_FEATURE in one.description.features]
+    able = [one for one in _nodes_for(view, _data_users(services), {}) if BACKUP_FEATURE in one.description.features]
     if not able:
         raise Refused("rehearsal.refused", "restic is not installed on any node that can run the copy")
     size = sum(copy.backup.size_bytes for copy in copies if copy.backup is not None)
@@ -55,25 +57,41 @@ def data_nodes(view: View, services: Sequence[ServiceSpec], copies: Sequence[Vol
 
 
 def place_services(view: View, services: Sequence[ServiceSpec], data_node: NodeId) -> dict[str, NodeId]:
-    """Return a node for each service: the one with the data, unless its constraints rule that out."""
-    possible = {one.name: [status.id for status in _nodes_for(view, [one])] for one in services}
-    nodes = {name: data_node if data_node in ids else ids[0] for name, ids in possible.items()}
-    return {one.name: nodes[one.task.network_of or one.name] for one in services}
+    """Return a node for each service: the one with the data, unless it doesn't fit there. Raises Refused."""
+    placed = {data_node: _data_users(services)}
+    for owner in [one for one in services if not one.task.network_of and one not in placed[data_node]]:
+        group = [one for one in services if owner.name in (one.name, one.task.network_of)]
+        possible = [status.id for status in _nodes_for(view, group, placed)]
+        placed.setdefault(data_node if data_node in possible else possible[0], []).extend(group)
+    return {one.name: node_id for node_id, group in placed.items() for one in group}
 
 
-def _nodes_for(view: View, services: Sequence[ServiceSpec]) -> list[NodeStatus]:
-    found = [
-        status
+def _data_users(services: Sequence[ServiceSpec]) -> list[ServiceSpec]:
+    """Return the services that mount a volume, and those that share a network namespace with one."""
+    owners = {one.task.network_of or one.name for one in services if persistent_volumes(one.task)}
+    return [one for one in services if (one.task.network_of or one.name) in owners]
+
+
+def _nodes_for(view: View, services: Sequence[ServiceSpec], placed: Mapping[NodeId, Sequence[ServiceSpec]]) -> list[NodeStatus]:
+    """Return the nodes that can run copies of the services beside those already `placed`, the least loaded first."""
+    reasons = {
+        status: why_unmet(view, _demands((*placed.get(status.id, ()), *services)), status.id)
         for status in view.node_statuses.values()
         if status.state is NodeState.READY and _ISOLATES.issubset(status.description.features)
-        if (node := view.nodes.get(status.id)) is not None and node.availability is Availability.ACTIVE
-        if all(executor_of(one.task) in status.description.executors for one in services)
-        if all(node_matches(view, one.task, status.id) for one in services)
-    ]
-    if not found:
-        names = ", ".join(one.name for one in services)
-        raise Refused("rehearsal.refused", f"no available node meets the constraints of {names} and can isolate a copy")
+    }
+    if not (found := [status for status, why in reasons.items() if not why]):
+        names, why = ", ".join(one.name for one in services), min(reasons.values(), default="none can isolate it")
+        raise Refused("rehearsal.refused", f"no available node can run a copy of {names}: {why}")
     return sorted(found, key=lambda status: (len(view.tasks_of_node(status.id)), status.id))
+
+
+def _demands(services: Sequence[ServiceSpec]) -> Iterator[Demand]:
+    """Yield what the copies need of a node. They publish no ports, and jobs can take turns, so only the largest needs room."""
+    jobs = [one for one in services if one.settings.mode in JOB_MODES]
+    largest = max(jobs, key=lambda one: (one.task.reservations.memory_bytes, one.task.reservations.nano_cpus), default=None)
+    for one in services:
+        spec = replace(one.task, ports=(), networks=(), log=None, executor=executor_of(one.task))
+        yield Demand(one.name, spec, int(one is largest or one not in jobs))
 
 
 def _has_room(status: NodeStatus, size_bytes: int) -> bool:

@@ -7,18 +7,19 @@ mounted.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Instant, after
-from stackd.engine.slots.slots import is_only_silent, node_matches
+from stackd.engine.schedule.fit import why_unfit
+from stackd.engine.slots.slots import is_only_silent
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.status import Volume
-from stackd.engine.state.values import SYSTEM, Availability, NodeState
+from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     is_disputed,
@@ -90,20 +91,19 @@ def _is_restorable(view: View, copy: Volume) -> bool:
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
-def choose_restore_node(view: View, services: list[Service], only: NodeId | None = None) -> NodeId | None:
+def choose_restore_node(
+    view: View, services: list[Service], only: NodeId | None = None, holders: Collection[Holder] = ()
+) -> NodeId | None:
     """Return the node with the fewest tasks that can run all the services and restore backups, or None. `only` rules out all
     other nodes.
     """
-    specs = [row.spec for service in services if (row := view.specs.get(service.spec)) is not None]
     found = [
         (len(view.tasks_of_node(status.id)), status.id)
         for status in view.node_statuses.values()
         if status.state is NodeState.READY
         and only in (None, status.id)
         and BACKUP_FEATURE in status.description.features
-        and (node := view.nodes.get(status.id)) is not None
-        and node.availability is Availability.ACTIVE
-        and all(node_matches(view, spec, status.id) for spec in specs)
+        and not why_unfit(view, services, status.id, holders)
     ]
     return min(found)[1] if found else None
 
@@ -140,12 +140,13 @@ class AutoRestorer:
     async def _restore(self, one: LostVolumeGroup) -> None:
         view = self._writer.view
         restored = _restored_part(view, one, self._writer.deadline_time())  # a task needs all of its volumes on one node
-        node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None)
+        holders = {holder for copy in one.copies for holder in copy.holders}
+        node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None, holders)
         if node_id is None and restored is not None:
             message = f"{restored.name} is already on {restored.hostname}, which cannot restore backups or run the services now"
             raise Refused("volume.unsuitable", message)
         if node_id is None:
-            raise NotFound("backup.restic.missing", "restic is not installed on any node that can run the services")
+            raise NotFound("backup.restic.missing", "no node has both restic and room for the services")
         for copy in one.copies:
             target = self._backups.target("", copy.backup)
             found = await self._backups.snapshots(target, snapshot_label(view, copy), node_id)

@@ -14,15 +14,18 @@ from stackd.api.agent.volumes import BackUp, BackupResult, VolumeReport
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
-from stackd.engine.slots.slots import node_matches
+from stackd.engine.schedule.fit import why_unfit
+from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.task_data import describe_data, pinning_data
 from stackd.engine.state.values import Availability, BackupTarget, Principal
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     copy_on,
     identity_of,
+    node_argument,
 )
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
@@ -40,10 +43,10 @@ def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]
         for holder in left.pop().holders:
             service = view.service_named(holder.service)
             row = view.specs.get(service.spec) if service is not None else None
-            if service is None or row is None or service.name in services:
+            if service is None or row is None:
                 continue
             services[service.name] = service
-            for name in persistent_volumes(row.spec):
+            for name in pinning_data(view, service, row.spec, holder.slot):
                 other = view.volumes.get(f"{name}@{copy.node_id}")
                 if other is not None and other.holders and other.key not in copies:
                     copies[other.key] = other
@@ -70,11 +73,14 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
             f"{where} does not accept tasks",
             hint="run `stackd node update --availability active NODE` for the destination node",
         )
-    for service in services:
-        row = view.specs.get(service.spec)
-        if row is not None and not node_matches(view, row.spec, to):
-            hint = "change the service's placement constraints first, or choose another node"
-            raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
+    if folder := next((one for one in copies if is_folder(one.name)), None):
+        hint = ", or ".join(ways_to_leave(view, folder, node_argument(view, to)))
+        raise Refused(
+            "volume.unsuitable", f"cannot move {copy.name}: stackd doesn't copy the {describe_data(folder)}", hint=hint
+        )
+    if why := why_unfit(view, services, to, {holder for one in copies for holder in one.holders}):
+        hint = "make room there, change the service's placement, or choose another node"
+        raise Refused("volume.unsuitable", f"cannot move {copy.name} to {where}: {why}", hint=hint)
 
 
 class VolumeMover:
