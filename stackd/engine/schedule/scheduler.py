@@ -32,6 +32,7 @@ from stackd.engine.schedule.volume_affinity import (
     release_lost_volumes,
     volume_affinities,
 )
+from stackd.engine.schedule.writer_gate import hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies
@@ -140,6 +141,7 @@ def _assign_group(
         if placements.unplaced:
             fall_back_to_stop_first(draft, group, nodes, placements)
         hold_for_restores(draft, missing, placements)
+        hold_second_databases(draft, service, spec, batch, placements)
         for task in batch:
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))

@@ -22,6 +22,7 @@ from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.outcome.holds import hold_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
@@ -79,7 +80,6 @@ _NEXT_FOR_NO_NODE = {
     "schedule.resources": "lower the service's resource reservations, or add a node",
     "schedule.max_per_node": "raise `max_replicas_per_node`, or add a node",
     "schedule.port_in_use": "publish another port, or add a node",
-    "schedule.volume_elsewhere": "bring that node back, or start without the volume's data: `stackd volume release NAME`",
     "schedule.network_owner": "get that service running, or move it with `stackd service update --force SERVICE`",
     "schedule.volume_stale": "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",
 }
@@ -344,7 +344,7 @@ def _updated_at(view: View, service: Service) -> Instant:
 
 def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     code = view.status_of(task.id).reason
-    if code in EXCUSED:
+    if code in (*EXCUSED, VOLUME_SHARED):
         return ""  # no other node would help, and the reason or the missing node's problem has the commands
     all_nodes = f"run `stackd why {service.name}` to compare the nodes"
     if change := change_for(view, service, task):
