@@ -83,13 +83,16 @@ def kept_volumes(view: View, service: Service, spec: TaskSpec, slot: int | None 
     if not spec.lifecycle:
         return ()
     covered = {mount.target for mount in spec.container.mounts if mount.source or mount.type is not MountType.VOLUME}
-    names = {
-        copy.name
+    return tuple(sorted({copy.name for copy in own_anonymous_volumes(view, service, slot) if copy.target not in covered}))
+
+
+def own_anonymous_volumes(view: View, service: Service, slot: int | None = None) -> list[Volume]:
+    """Return the copies of a service's kept anonymous volumes, without those of an earlier service of its name."""
+    return [
+        copy
         for copy in view.anonymous_volumes(service.name, slot)
-        if copy.target not in covered
         if copy.name == kept_volume_name(service.id, service.name, int(copy.name.split(".")[-2]), copy.target)
-    }
-    return tuple(sorted(names))
+    ]
 
 
 def _known_folders(view: View, spec: TaskSpec, slot: int) -> list[str]:

@@ -14,7 +14,7 @@ from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.task_moves import drains_start_first
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
 from stackd.engine.update.versions import earlier_version, has_worked
@@ -93,7 +93,7 @@ def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSe
     if previous is None or previous.is_unproven or previous.spec == service.spec or has_worked(view, service):
         return slots
     peer = next((task for task in view.tasks_of_service(service.id) if task.spec == previous.spec and is_live(task)), None)
-    if peer is None and persistent_volumes(slots.wanted.spec) and not data_before_release(service):
+    if peer is None and pinning_data(view, service, slots.wanted.spec, slot=1) and not data_before_release(service):
         return slots  # nothing shows that the old version can still read the data
     return slots.at_version(previous, (peer or service).revision)
 
@@ -102,7 +102,7 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
     if (data := data_before_release(slots.service)) and slot.key in data.opened:
         return True
-    return has_started_newest(slots, slot) and bool(persistent_volumes(slots.wanted.spec))
+    return has_started_newest(slots, slot) and bool(pinning_data(slots.draft, slots.service, slots.wanted.spec, slot.key[0]))
 
 
 def has_started_newest(slots: SlotSet, slot: Slot) -> bool:

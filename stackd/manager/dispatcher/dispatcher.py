@@ -36,6 +36,7 @@ from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import reports_data
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit
@@ -372,7 +373,9 @@ class Dispatcher:
         )
         routing = NodeRouting(node_id, networks, self._mesh_ports, self._routes, self._faults, events)
         routing.apply_description(hello.description)
-        reports = NodeReports(hello, address, self._submit, self._now, routing.apply_description)
+        reports = NodeReports(
+            hello, address, self._submit, self._now, routing.apply_description, lambda: reports_data(self._view, hello.node_id)
+        )
         return AgentSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
 
     def _welcome(self, node_id: NodeId) -> Welcome:

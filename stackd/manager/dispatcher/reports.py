@@ -14,6 +14,7 @@ from stackd.engine.admit.data_inputs import ReportCopies
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
 from stackd.engine.state.data_identity import AgentHost
 from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.manager.core.interfaces import Submit
 
@@ -48,11 +49,17 @@ def host_of(hello: Hello, address: str) -> AgentHost:
 
 class NodeReports:
     """The latest reports of one agent, starting with its `hello` from `address`. `on_description` is called when the node's
-    description changes.
+    description changes. `stores_data` says whether the cluster can store what a status reports of its task's data.
     """
 
     def __init__(
-        self, hello: Hello, address: str, submit: Submit, now: Now | None, on_description: Callable[[NodeDescription], None]
+        self,
+        hello: Hello,
+        address: str,
+        submit: Submit,
+        now: Now | None,
+        on_description: Callable[[NodeDescription], None],
+        stores_data: Callable[[], bool],
     ) -> None:
         self.node_id = hello.node_id
         self.host = host_of(hello, address)
@@ -65,20 +72,27 @@ class NodeReports:
         self._warning = node_warning(hello, now)
         self._describe_again = False
         self._statuses = CoalescingQueue[TaskId, TaskStatus]()
+        self._stores_data = stores_data
+        self._unstored: dict[TaskId, TaskStatus] = {}
 
     def features(self) -> tuple[str, ...]:
         """Return the features that the agent advertises now. They can change during a session."""
         return self._description.features
 
     def register_again(self) -> None:
-        """Store the node's description (resources, capabilities) again. After all managers are upgraded, the cluster may accept
+        """Store the node's description and its tasks' data again. After all managers are upgraded, the cluster may accept
         fields that it dropped before.
         """
         self._describe_again = True
+        for status in list(self._unstored.values()) if self._stores_data() else ():
+            self.on_status(status)
         self._statuses.wake()
 
     def on_status(self, status: TaskStatus) -> None:
         """Queue a task's status, in place of any that still waits."""
+        self._unstored.pop(status.id, None)
+        if status.data and not self._stores_data() and not is_terminal(status.state):
+            self._unstored[status.id] = status
         self._statuses.put(status.id, status)
 
     async def on_volumes_removed(self, names: tuple[str, ...]) -> None:

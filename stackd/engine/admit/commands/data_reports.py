@@ -31,6 +31,7 @@ from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import NodeState, PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
@@ -82,7 +83,8 @@ def _record_copies(draft: Draft, given: ReportCopies) -> None:
         if before.removing or not (before.since or (found.mark and not before.holders)):
             continue
         copy = _with_report(draft, before, found)
-        if copy.candidacy is Candidacy.FOUND and is_gone(copy):
+        is_dispensable = kind_of(copy) is not DataKind.VOLUME and not users_of(draft, copy, pinned=True)
+        if is_gone(copy) and (is_dispensable or copy.candidacy is Candidacy.FOUND):
             draft.delete(Volume, copy.key)
             continue
         draft.put(copy)

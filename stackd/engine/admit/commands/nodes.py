@@ -11,6 +11,7 @@ from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.commands.rehearsal_output import withhold_output
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.slots.reported_data import record_reported_data
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.stranded import adopt_stranded
 from stackd.engine.state.dirty import Dirty, slot_key
@@ -182,7 +183,9 @@ def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:
     for reported in given.statuses:
         task = draft.tasks.get(reported.id)
         if task is not None and task.node_id == given.node_id:
+            before = draft.status_of(task.id)
             changed = _report_task(draft, dirty, given.node_id, task, reported) or changed
+            record_reported_data(draft, task, before)
         elif task is None:
             changed = report_attached_container(draft, dirty, given.node_id, reported) or changed
     return Applied(changed=changed)
@@ -212,6 +215,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         checked_since=_checked_since(draft, before, reported),
         running_at=before.running_at or (draft.now if ran else Instant(0)),
         container_id=reported.container_id or before.container_id,
+        data=reported.data or before.data,
+        new_volumes=reported.new_volumes or before.new_volumes,
         reason="",
     )
     draft.put(status)
@@ -246,6 +251,8 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         error=reported.error,
         exit_code=reported.exit_code,
         container_id=reported.container_id or before.container_id,
+        data=reported.data or before.data,
+        new_volumes=reported.new_volumes or before.new_volumes,
         pid=reported.pid,
         ports=reported.ports,
         last_lines=reported.last_lines,

@@ -1,7 +1,7 @@
 """Previews: temporary stacks that share no data, and are removed with their volumes when they expire (design/031).
 
 These are the only volumes that stackd deletes by itself. Removing the stack marks them (`Volume.discarded`), and they are
-deleted once its last service is gone.
+deleted once its last service is gone. Anonymous volumes go with their service, since no other would find them.
 """
 
 from __future__ import annotations

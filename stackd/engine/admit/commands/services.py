@@ -22,9 +22,10 @@ from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.ownership import is_preview, source_of
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_data import own_anonymous_volumes
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import begin_canary
@@ -160,6 +161,10 @@ def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None
     row = draft.specs.get(service.spec)
     for copy in [copy for name in (persistent_volumes(row.spec) if row is not None else ()) for copy in draft.copies_of(name)]:
         draft.put(msgspec.structs.replace(copy, left_by=source_of(draft, service.stack)))
+    if is_preview(draft, service.stack):
+        for copy in own_anonymous_volumes(draft, service):
+            draft.put(msgspec.structs.replace(copy, discarded=True))
+            dirty.garbage = True
     draft.put(msgspec.structs.replace(service, removing=True, frozen="", version=draft.next_version, updated_at=draft.now), why)
     dirty.mark([service.id])
 

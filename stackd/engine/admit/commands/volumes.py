@@ -31,8 +31,9 @@ from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.task_data import data_of_slot, data_of_task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, PauseReason, VolumeLocation
 from stackd.engine.state.view import View
@@ -63,7 +64,9 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     """Unpin replicas from the node that has their volume, so that they start without the data or with the copy on the node
     `to`.
     """
-    if given.to:
+    if given.to and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
+        message = f"the copy on {copy.hostname} stays in use"
+    elif given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
     elif _waits_for_decision(draft, given.name):
         _give_up(draft, [copy for copy in draft.copies_of(given.name) if copy.candidacy is Candidacy.FOUND])
@@ -79,6 +82,17 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     draft.event("volume.released", given.name, message, principal=given.principal)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _end_warnings(draft: Draft, copy: Volume) -> bool:
+    """Accept that a copy in use began empty, or lacks the last writes to another. Return False if neither is so."""
+    abandoned = [one for one in draft.copies_of(copy.name) if one.abandoned_by in copy.holders and one.key != copy.key]
+    if not (copy.holders and (abandoned or copy.started_empty)) or find_dispute(draft, copy.name, copy.node_id) is not None:
+        return False
+    draft.put(msgspec.structs.replace(copy, started_empty=False))
+    for one in abandoned:
+        draft.put(msgspec.structs.replace(one, abandoned_by=None))
+    return True
 
 
 def _copies_to_release(view: View, name: str) -> list[Volume]:
@@ -140,7 +154,7 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
     replaced = [] if is_confirmation else replaced_copies(draft, copy.name, copy.node_id, lineage)
     others = [one for one in draft.copies_of(copy.name) if one.node_id != copy.node_id]
     holders = (*copy.holders, *(holder for one in replaced for holder in one.holders if holder not in copy.holders))
-    if all(one in replaced for one in others if one.holders):
+    if all(one in replaced for one in others if one.holders) and not (holders and is_folder(copy.name)):
         holders = _replicas_using(draft, copy.name) or holders
     if not holders:
         raise Refusal(
@@ -158,10 +172,10 @@ def _replicas_using(view: View, name: str) -> tuple[Holder, ...]:
         Holder(service=service.name, slot=slot)
         for service in sorted(view.services.values(), key=lambda service: service.name)
         if (row := view.specs.get(service.spec)) is not None
-        and name in persistent_volumes(row.spec)
         and service.settings.mode not in GLOBAL_MODES
         and service.one_off is None
         for slot in range(1, service.settings.replicas + 1)
+        if name in data_of_slot(view, service, row.spec, slot)
     )
 
 
@@ -187,7 +201,7 @@ def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
             "volume.elsewhere", f"that node has no copy of volume {given.name}", "run `stackd volume ls` to list the copies"
         )
     _check_idle(draft, copy)
-    if "{{" in copy.name:
+    if "{{" in copy.name and not is_folder(copy.name):
         hint = f"delete the volumes directly on {copy.hostname}"
         raise Refusal(
             "volume.template", f"{copy.name} is a template for several volumes, whose names only the node knows", hint
@@ -201,13 +215,14 @@ def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
         users = ", ".join(f"{one.service}.{one.slot}" for one in copy.holders)
         hint = f"run `stackd volume release {given.name}` first"
         raise Refusal("volume.needed", f"volume {given.name} on {copy.hostname} holds the data of {users}", hint)
-    if copy.node_id in draft.nodes:
+    if copy.node_id in draft.nodes and not is_folder(copy.name):
         draft.put(msgspec.structs.replace(copy, removing=True, holders=(), candidacy=None))
     else:
         draft.delete(Volume, copy.key)
     record_decision(draft, given.name)
     dirty.capacity_changed = True
-    draft.event("volume.removed", given.name, f"volume deleted on {copy.hostname}", principal=given.principal)
+    what = "host folder forgotten, but not deleted," if is_folder(copy.name) else "volume deleted"
+    draft.event("volume.removed", given.name, f"{what} on {copy.hostname}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -239,8 +254,7 @@ def task_using(view: View, copy: Volume) -> Task | None:
     are ignored.
     """
     for task in view.tasks_of_node(copy.node_id):
-        row = view.specs.get(task.spec)
-        uses = row is not None and copy.name in persistent_volumes(row.spec) and not is_lost(view, task)
+        uses = copy.name in data_of_task(view, task) and not is_lost(view, task)
         if uses and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING:
             return task
     return None

@@ -56,6 +56,7 @@ from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
 from stackd.engine.state.stack_data import active_rehearsal
+from stackd.engine.state.task_data import DataKind, kind_of
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
@@ -211,7 +212,7 @@ class _Effects:
         """
         for name in sorted(names):
             action = f'{verb} the volume "{name}"'
-            self._require(action, self._mounting({name}, but), with_node_files=False)
+            self._require(action, (*self._mounting({name}, but), *self._holding(name)), with_node_files=False)
             self._require_for_earlier_mounts(action, {name}, with_node_files=False)
 
     def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
@@ -269,6 +270,12 @@ class _Effects:
         for one in self._specs(whole=True) if volumes else ():
             if one.service != but and _mounts_any(volumes, one.spec, one.service.name, one.service.id):
                 yield one
+
+    def _holding(self, name: str) -> Iterator[GrantedSpec]:
+        """Yield the services whose data is in a host folder or an anonymous volume, which no volume mount names."""
+        copies = (copy for copy in self._view.copies_of(name) if kind_of(copy) is not DataKind.VOLUME)
+        if names := {holder.service for copy in copies for holder in (*copy.holders, copy.abandoned_by) if holder}:
+            yield from (one for one in self._specs(whole=True) if one.service.name in names)
 
     def _require(self, action: str, specs: Iterable[GrantedSpec], *, with_node_files: bool) -> None:
         for one in specs:
