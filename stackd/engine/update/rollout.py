@@ -16,6 +16,7 @@ from stackd.engine.slots.readiness import has_failed, is_ready
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
+from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.canary import Canary
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
@@ -137,6 +138,7 @@ def describe_failure(view: View, service: Service, task: Task) -> str:
 
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
     """Pause or roll back a rollout that has failed, as `action` says."""
+    action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
     if action is FailureAction.CONTINUE:
         return
     rollout = put_rollout(draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout))

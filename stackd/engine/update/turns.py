@@ -14,6 +14,7 @@ from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
+from stackd.engine.slots.unless_data import order_yields
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
@@ -136,6 +137,7 @@ class Turns:
                 self._slots.remove(new, "removed to free resources for a task that is waiting for a node")
 
     def _prepare(self, replica: Replica) -> Task:
+        yields = order_yields(self._draft, self._service, self._rollout, replica.slot.latest.slot)
         return self._slots.create_task(
             replica.slot.key,
             "the service has changed",
@@ -143,5 +145,5 @@ class Turns:
             rollout=self._rollout.generation,
             replaces=(replica.old[-1] if replica.old else replica.slot.latest).id,
             restarts=attempts_so_far(self._draft, self._service, replica.slot),
-            order=UpdateOrder.STOP_FIRST if persistent_volumes(self._slots.wanted.spec) else None,
+            order=UpdateOrder.STOP_FIRST if yields or persistent_volumes(self._slots.wanted.spec) else None,
         )
