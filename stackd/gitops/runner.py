@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Container, Iterable, Mapping, Set
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
@@ -77,6 +77,16 @@ class DeployResult(NamedTuple):
     reply: Reply
     waits: tuple[Wait, ...] = ()
     held: tuple[str, ...] = ()
+
+
+class MountedFiles(Protocol):
+    """The files of a watched directory that tasks mount directly."""
+
+    async def scan(self, snapshot: SourceSnapshot) -> None:
+        """Notice the replaced files. Called before a deployment, whose new tasks get them anyway."""
+
+    async def refresh(self, snapshot: SourceSnapshot, now: Instant) -> Sequence[Problem]:
+        """Restart the services that still have a replaced file, and return a warning for each that must wait."""
 
 
 class Deployer(Protocol):
@@ -168,8 +178,11 @@ class SourceRunner:
     serialized.
     """
 
-    def __init__(self, name: str, provider: SnapshotProvider, deployer: Deployer, clock: Clock) -> None:
+    def __init__(
+        self, name: str, provider: SnapshotProvider, deployer: Deployer, clock: Clock, mounted: MountedFiles | None = None
+    ) -> None:
         self.name = name
+        self._mounted = mounted
         self.polled_at = Instant(0)
         """The time at which the last poll of the repository or directory ended, whatever its result. It is kept in memory
         because most polls find no change and write nothing to the cluster state.
@@ -295,6 +308,8 @@ class SourceRunner:
                 if self._awaits_image() and is_known and not (approve_prune or adopt or abandoned):
                     approve_prune, adopt, takes_volumes, abandoned = self._granted
                 self._granted = approve_prune, adopt, takes_volumes, abandoned
+                if self._mounted is not None:
+                    await self._mounted.scan(snapshot)
                 decision = await self._propose(
                     replace(snapshot, keeps_drift=not force, takes_volumes=takes_volumes),
                     force=force,
@@ -303,6 +318,8 @@ class SourceRunner:
                     abandoned=abandoned,
                     precondition=precondition,
                 )
+                if self._mounted is not None and (stale := await self._mounted.refresh(snapshot, self._clock.now())):
+                    self._warnings = _warnings_of(replace(snapshot, warnings=(*stale, *snapshot.warnings)))
                 error = skipped_error(self._broken) if self._broken else None
             except StalePlan as stale:  # not a fault of the commit, so it isn't reported
                 self._granted = (False, False, False, ())

@@ -38,6 +38,7 @@ from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.promotion import PromotedCommits
+from stackd.manager.sources.replaced_files import ReplacedFiles
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.named_environment import NamedEnvironment
@@ -349,7 +350,9 @@ def create_runner(
         if contents is not None
         else SourceDeployer(writer, key, tags=tags)
     )
-    return SourceRunner(source.name, HostLabelledOrigin(host_name, origin), proposals, clock)
+    record = options.data_dir / MIRRORS / source.name / "mounted-files.json"
+    mounted = ReplacedFiles(writer, source.name, Path(source.location), record) if source.kind is SourceKind.DIRECTORY else None
+    return SourceRunner(source.name, HostLabelledOrigin(host_name, origin), proposals, clock, mounted)
 
 
 def _count_managers(view: View) -> int:
