@@ -74,7 +74,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `places`: the position of each key in the stack files.
     - `reverts`: on failure, roll back to the last successful deployment.
     - `alone`: create each stack as a single service with the stack's name.
-    - `as_written`: don't resolve image tags to digests.
+    - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve those of unchanged services too.
     - `homes`: the nodes that already have the volumes' data.
     - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
@@ -98,6 +98,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     suffix: str = ""
     author: str = ""
     subject: str = ""
+    refreshes_images: bool = False
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -112,6 +113,8 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
     warnings: tuple[WarningView, ...] = ()
     retried: tuple[str, ...] = ()
     """The unchanged services whose tasks had never started, and are tried again."""
+    restarted: tuple[str, ...] = ()
+    """The unchanged services that `refreshes_images` restarts, because their image was pushed to the cluster again."""
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
@@ -128,6 +131,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     environment: str = ""
     preview_ns: int = 0
     suffix: str = ""
+    refreshes_images: bool = False
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -198,10 +198,10 @@ def resolve_option(command: Decorated) -> Decorated:
     """Add `--resolve-image` to a command that deploys stacks."""
     return click.option(
         "--resolve-image",
-        type=click.Choice(("changed", "never")),
+        type=click.Choice(("always", "changed", "never")),
         default="changed",
         show_default=True,
-        help="Query the registry to resolve the image tags of new and changed services to digests.",
+        help="Which image tags to resolve to digests: all, even with pin_image; those of new and changed services; or none.",
     )(command)
 
 

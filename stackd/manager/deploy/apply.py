@@ -17,7 +17,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.commands.previews import preview_id_of
-from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.inputs import Applied, DeployRevision, ForceUpdate
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
@@ -28,6 +28,7 @@ from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings
 from stackd.manager.deploy.retries import retry_stacks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
@@ -96,7 +97,9 @@ class DeployHandlers:
         prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment, caller)
         if refusal is not None:
             accepted(refusal)
-        prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared)
+        refresh = request.refreshes_images
+        prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared, refresh=refresh)
+        restarted = tuple(on_earlier_push(self._view, prepared)) if refresh else ()  # a pushed image has no digest to change
         command = self._deployment(prepared, caller, adopt=request.adopt)
         command = msgspec.structs.replace(
             command,
@@ -111,6 +114,8 @@ class DeployHandlers:
             ignored_keys=ignored_keys if request.lists_compose_keys else (),
         )
         reply = accepted(await deploy(self._writer, prepared, command))
+        for name in restarted:
+            await self._writer.execute(ForceUpdate(name=name, principal=caller.principal))
         names = [
             self._view.full_service_name(stack.name, service.name) for stack in request.stacks for service in stack.services
         ]
@@ -124,6 +129,7 @@ class DeployHandlers:
             services=tuple(names),
             submissions=submissions,
             retried=retried,
+            restarted=restarted,
             warnings=warnings,
         )
 
@@ -175,7 +181,10 @@ class DeployHandlers:
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
         pin = self._tags.pin_all if caller.sees_values and not request.brief else self._tags.pin_deployed
-        prepared = self._tags.pin_known(prepared) if request.as_written else await pin(prepared)
+        prepared = (
+            self._tags.pin_known(prepared) if request.as_written else await pin(prepared, refresh=request.refreshes_images)
+        )
+        outdated = {} if request.as_written or request.refreshes_images else await self._tags.find_outdated(prepared)
         command = msgspec.structs.replace(
             self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys, environment=environment
         )
@@ -195,7 +204,13 @@ class DeployHandlers:
         taken = () if made.refused else takeover_warnings(before, request.stacks, request.environment)
         return msgspec.structs.replace(
             made,
-            warnings=(*made.warnings, *warnings, *previews, *taken),
+            warnings=(
+                *made.warnings,
+                *(() if made.refused else outdated_warnings(before, outdated)),
+                *warnings,
+                *previews,
+                *taken,
+            ),
             environment=request.environment,
             is_preview=bool(request.preview_ns),
         )

@@ -27,7 +27,7 @@ from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.moved_tags import deployed_digest, reason_to_stay
+from stackd.manager.deploy.moved_tags import deployed_digest, on_earlier_push, reason_to_stay
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.image_lookups import submitted_specs
 from stackd.spec.digest import spec_digest
@@ -83,17 +83,23 @@ class TagResolver:
         """Return the stacks to deploy, with the image digests that their services keep. No registry is contacted."""
         return _with_digests(prepared, _kept_digests(self._get_view(), prepared))
 
-    async def pin_all(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
-        """Return the stacks to deploy, with the image tags of new and changed services resolved, and the other digests kept."""
-        return await self._pin(prepared, fixed, only_deployed=False)
+    async def pin_all(
+        self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest, *, refresh: bool = False
+    ) -> PreparedStacks:
+        """Return the stacks to deploy, with the image tags of new and changed services resolved. The other services keep their
+        digests, unless `refresh` is set.
+        """
+        return await self._pin(prepared, fixed, only_deployed=False, refresh=refresh)
 
-    async def pin_deployed(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
+    async def pin_deployed(
+        self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest, *, refresh: bool = False
+    ) -> PreparedStacks:
         """Resolve image tags to digests like `pin_all`, but only the tags that the services already run. A plan needs no more
         to tell which tags have moved, and so a viewer cannot make the manager contact other hosts.
         """
-        return await self._pin(prepared, fixed, only_deployed=True)
+        return await self._pin(prepared, fixed, only_deployed=True, refresh=refresh)
 
-    async def _pin(self, prepared: PreparedStacks, fixed: FixedDigest, *, only_deployed: bool) -> PreparedStacks:
+    async def _pin(self, prepared: PreparedStacks, fixed: FixedDigest, *, only_deployed: bool, refresh: bool) -> PreparedStacks:
         """Resolve image tags to digests for the services that don't keep their current digest. If a lookup fails, the service
         stays on its current image. A `fixed` digest wins over any other, except one that `pin_image` keeps.
         """
@@ -102,6 +108,8 @@ class TagResolver:
         stacks = list(_tagged_services(view, prepared))
         tagged = [one for services in stacks for one in services]
         for one in tagged:
+            if refresh:
+                kept.pop(one.key, None)
             if (digest := fixed(*one.key, one.image)) and not (one.manifest.settings.pin_image and kept.get(one.key)):
                 kept[one.key] = digest
         unresolved = [one for one in tagged if one.key not in kept]
@@ -112,6 +120,16 @@ class TagResolver:
             digests |= _moved_along([one for one in services if not fixed(*one.key, one.image)], kept, found)
         pinned = _with_digests(prepared, digests)
         return msgspec.structs.replace(pinned, lookups=tuple(found.values())) if found else pinned
+
+    async def find_outdated(self, pinned: PreparedStacks) -> dict[str, str]:
+        """Return the image of each service that would keep its build although its tag has moved, by full service name."""
+        view, asked = self._get_view(), {one.image: one for one in pinned.lookups}
+        tagged = (one for services in _tagged_services(view, pinned) for one in services)
+        staying = [one for one in tagged if one.deployed and one.deployed == one.spec.container.digest]
+        found = asked | await self._resolve_all(one.image for one in staying if one.image not in asked)
+        self._latest |= {image: one.digest for image, one in found.items() if one.digest}
+        moved = (one for one in staying if _next_digest(found[one.image], one.deployed) != one.deployed)
+        return {view.full_service_name(*one.key): one.image for one in moved} | on_earlier_push(self._get_view(), pinned)
 
     async def pin_again(self, spec: TaskSpec) -> TaskSpec:
         """Return a task spec with its image tag resolved again. If the lookup fails, the spec keeps its digest."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
@@ -39,7 +40,7 @@ class MovedTag(NamedTuple):
             return f"the tag {self.image} is no longer pinned, so this change may also update the image"
         digests = f"{self.before[:_SHORT_DIGEST]} -> {self.after[:_SHORT_DIGEST]}"
         if self.is_unchanged:
-            return f"the tag {self.image} has moved, so this service moves with the others that use it ({digests})"
+            return f"the tag {self.image} has moved, so this service moves with it ({digests})"
         return f"the tag {self.image} has moved to a newer image, so this change also updates the image ({digests})"
 
 
@@ -106,6 +107,37 @@ def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, sp
     row = view.specs.get(service.submitted.spec) if service is not None else None
     if service is None or row is None or row.spec.container.image != image or is_same_spec(row.spec, spec):
         return False
+    return _predates_push(view, service, image)
+
+
+def on_earlier_push(view: View, prepared: PreparedStacks) -> dict[str, str]:
+    """Return the image of each unchanged service whose tag was pushed to the cluster after its tasks started, by name."""
+    specs = {row.digest: row.spec for row in prepared.specs}
+    stacks = prepared.manifests if view.cluster is not None and view.cluster.images else ()
+    wanted = {view.full_service_name(stack.name, one.name): specs[one.spec] for stack in stacks for one in stack.services}
+    return {
+        name: spec.container.image
+        for name, spec in wanted.items()
+        if (service := view.service_named(name)) is not None and not service.is_triggered and _is_unchanged(view, name, spec)
+        if _predates_push(view, service, spec.container.image)
+    }
+
+
+def outdated_warnings(view: View, outdated: Mapping[str, str]) -> Iterator[WarningView]:
+    """Yield a warning for each moved tag that a deployment doesn't follow. `outdated` has the images by service name."""
+    users: dict[tuple[str, str], list[str]] = {}
+    for name, image in sorted(outdated.items()):
+        stack = view.stacks.get(service.stack) if (service := view.service_named(name)) else None
+        hint = "to deploy it, add `--resolve-image always` to `stackd apply`"
+        if stack is not None and stack.owner.source:
+            hint = f"to deploy it, run `stackd service update --override --image {image} {name}`"
+        users.setdefault((image, hint), []).append(name)
+    for (image, hint), names in users.items():
+        message = f"the tag {image} has moved to a newer image, which is not deployed to {', '.join(names)}"
+        yield WarningView(message=message, hint=hint)
+
+
+def _predates_push(view: View, service: Service, image: str) -> bool:
     pushed = view.cluster.images if view.cluster is not None else ()
     at = next((other.pushed_at for other in pushed if other.name == normalize_image_name(image)), 0)
     return any(is_live(task) and task.created_at < at for task in view.each_task_of_service(service.id))

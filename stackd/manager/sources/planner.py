@@ -48,6 +48,7 @@ from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_a
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.moved_tags import outdated_warnings
 from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
 from stackd.manager.sources.approvals import deployed_manifests
 from stackd.manager.sources.deployer import Deployment, SourceDeployer
@@ -97,6 +98,7 @@ class SourcePlanner:
         self._sealer = sealer
         self._previews = previews
         self._off_loop = off_loop
+        self._tags = tags
         self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop, dry_run=True)
         self._lock = asyncio.Lock()
 
@@ -130,7 +132,7 @@ class SourcePlanner:
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
             plan, command = await self._plan(
-                source, snapshot, decision, values=values, is_trusted=values or request.checkout is None
+                source, snapshot, decision, values=values, is_checkout=request.checkout is not None
             )
             if snapshot.stacks_of is not None and source.environment:
                 shared = overlaps(snapshot.settings.environments, snapshot.stacks_of, source.environment)
@@ -243,15 +245,16 @@ class SourcePlanner:
         return await self.previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
 
     async def _plan(
-        self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool
+        self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_checkout: bool
     ) -> tuple[PlanView, DeployRevision | None]:
-        """Simulate the deployment of a commit. For untrusted stack files, only the image tags that are already deployed are
+        """Simulate the deployment of a commit. For a viewer's checkout, only the image tags that are already deployed are
         looked up in registries.
         """
         writer = self._writer
         if not decision.deploy:
             digest = self._sign(source.name, decision.held)
             return PlanView(base_version=base_version(writer.view), changes=False, services=(), prune=(), digest=digest), None
+        is_trusted = values or not is_checkout
         drafted = await self._deployer.draft(source.name, snapshot, decision.prune, writer.view.now, new_images=is_trusted)
         if isinstance(drafted, DeployResult):
             assert isinstance(drafted.reply, Rejected)
@@ -281,6 +284,8 @@ class SourcePlanner:
             hint = f"the commit is held back until `stackd sync {source.name} --approve-prune`"
             losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
             warnings = (*losses, *(drafted.cluster.warnings if drafted.cluster else ()), *plan.warnings)
+            if is_checkout:
+                warnings += tuple(outdated_warnings(before, await self._tags.find_outdated(drafted.prepared)))
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
         deferred = list(_deferrals(source, snapshot.label, drafted))

@@ -116,10 +116,13 @@ def apply(
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
     if fail_fast and detach:
         raise click.UsageError("--fail-fast cannot be combined with --detach, which doesn't wait")
+    if (refreshes_images := resolve_image == "always") and in_place:
+        raise click.UsageError("--resolve-image always cannot be combined with --in-place, which keeps the containers")
     if dry_run:
         if build or resolve_image == "never":
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
-        click.get_current_context().invoke(plan_command, **asdict(selection), adopt=adopt, in_place=in_place, preview=preview)
+        options = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
+        click.get_current_context().invoke(plan_command, **asdict(selection), **options)
         return
     files = read_stacks(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
@@ -135,6 +138,7 @@ def apply(
             adopt=adopt,
             brief=True,
             as_written=in_place or resolve_image == "never",
+            refreshes_images=refreshes_images,
             environment=selection.environment,
             suffix=selection.suffix,
             preview_ns=preview,
@@ -168,6 +172,7 @@ def apply(
             base_version=plan.base_version if confirmed else 0,
             reverts=on_failure == "revert",
             as_written=bool(present) or resolve_image == "never",
+            refreshes_images=refreshes_images,
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
             homes=migration.volume_affinities if migration else (),
             lists_compose_keys=True,
@@ -268,6 +273,8 @@ def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
     for line in warning_lines([one for one in response.warnings if one not in plan.warnings]):
         click.echo(line, err=True)
     click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
+    if response.restarted:
+        click.echo(f"Restarting with the image that was pushed again: {', '.join(response.restarted)}", err=True)
     if response.retried:
         click.echo(f"Retrying the tasks that never started: {', '.join(response.retried)}", err=True)
 

@@ -90,6 +90,7 @@ def plan(
     preview: Duration,
     detailed_exit_code: bool,
     show_values: bool,
+    refreshes_images: bool = False,
 ) -> None:
     """Preview the changes that an apply would make.
 
@@ -115,7 +116,7 @@ def plan(
         return
     checkout = (
         None
-        if adopt or in_place or preview or (source and selection.environment + selection.suffix)
+        if adopt or in_place or preview or refreshes_images or (source and selection.environment + selection.suffix)
         else checkout_folder(selection)
     )
     if source and has_files and checkout is None:
@@ -141,6 +142,7 @@ def plan(
                 environment=selection.environment,
                 suffix=selection.suffix,
                 preview_ns=preview,
+                refreshes_images=refreshes_images,
             )
             found = request_plan(daemon, request)
             found = public_plan(found, files) if is_posted else project.annotate(annotate_plan(found, files))

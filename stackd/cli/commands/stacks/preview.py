@@ -37,6 +37,9 @@ preview_option = click.option(
     ),
 )
 
+_REFRESH_LEVEL = 8
+"""Feature level of the first managers that know `refreshes_images`."""
+
 
 def request_plan(daemon: Daemon, request: PlanRequest) -> PlanView:
     """Request a dry run of deploying stack files. Raises Refused if the manager's version is too old for `--environment`,
@@ -45,6 +48,9 @@ def request_plan(daemon: Daemon, request: PlanRequest) -> PlanView:
     plan = daemon.call(PLAN, request)
     if not plan.refused and (plan.environment, plan.is_preview) != (request.environment, bool(request.preview_ns)):
         message = f"cannot use {'--preview' if request.preview_ns else '--environment'}: the manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    if request.refreshes_images and not plan.refused and plan.known_level < _REFRESH_LEVEL:
+        message = "cannot use --resolve-image always: the manager runs an older stackd"
         raise Refused("cluster.upgrading", message, hint="upgrade all managers")
     services = (service for stack in request.stacks for service in stack.services)
     for service in services if plan.known_level < FEATURE_LEVEL and not plan.refused else ():

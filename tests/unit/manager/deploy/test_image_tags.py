@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
-from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
+from stackd.api.control.service import APPLY, STATUS, UPDATE, ApplyRequest, UpdateRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.cli.render.plan import plan_text
@@ -217,7 +217,7 @@ def test_moved_tag_moves_the_unchanged_services_of_its_stack_unless_they_have_da
         await manager.apply(shop(a_service(), *others), blog)
         manager.registry["nginx:1"] = NEW
         plan = await manager.plan(shop(change, *others))
-        assert [one.name for one in plan.services if "moves with the others" in one.moved_tag] == ["shop_worker"]
+        assert [one.name for one in plan.services if "moves with it" in one.moved_tag] == ["shop_worker"]
         assert [one.message.split()[0] for one in plan.warnings if "keeps its build" in one.message] == [
             "shop_db",
             "shop_pinned",
@@ -256,5 +256,47 @@ def test_failed_lookup_is_shown_by_plan_apply_and_status_until_any_leader_resolv
         tags = TagResolver(lambda: manager.view, manager._ask, manager.writer.submit)
         await tags.check_for_updates()
         assert (await problems(), tags.newer()) == ([], {"nginx:1": ("shop_web",)})
+
+    play(story)
+
+
+async def apply_always(manager: LiveManager, stack: StackSpec) -> Any:
+    return await manager.calls.call(APPLY, ApplyRequest(stacks=(stack,), files=("shop.yaml",), refreshes_images=True), ANN)
+
+
+async def outdated(manager: LiveManager, stack: StackSpec) -> list[str]:
+    return [one.message for one in (await manager.plan(stack)).warnings if "--resolve-image always" in one.hint]
+
+
+@pytest.mark.parametrize("pin_image", [False, True])
+def test_plan_says_that_a_tag_has_moved_and_resolve_always_deploys_it(pin_image: bool) -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        web = msgspec.structs.replace(a_service(), settings=ServiceSettings(pin_image=pin_image))
+        await manager.apply(stack := shop(web, a_service("db", "redis:7")))
+        assert (await outdated(manager, stack), (await apply_always(manager, stack)).changed) == ([], False)
+        manager.registry = {"nginx:1": NEW}
+        assert await outdated(manager, stack) == [
+            "the tag nginx:1 has moved to a newer image, which is not deployed to shop_web"
+        ]
+        assert not (await manager.apply(stack)).changed
+        await apply_always(manager, stack)
+        assert (digest(manager), digest(manager, "shop_db"), await outdated(manager, stack)) == (NEW, OLD, [])
+        assert not (await manager.apply(stack)).changed
+
+    play(story)
+
+
+def test_resolve_always_restarts_a_service_whose_image_was_pushed_again() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(stack := shop(a_service(image="own:1")))
+        await manager.settle()
+        image = PushedImage(name=normalize_image_name("own:1"), content="c", size_bytes=1, pushed_at=manager.writer.now)
+        await manager.submit(SetImages(images=(image,), principal=ANN.principal))
+        assert len(await outdated(manager, stack)) == 1
+        assert (await apply_always(manager, stack)).restarted == ("shop_web",)
+        await manager.settle()
+        assert (await outdated(manager, stack), (await apply_always(manager, stack)).restarted) == ([], ())
 
     play(story)
