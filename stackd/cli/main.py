@@ -103,11 +103,19 @@ SECTIONS = {
 }
 """Top-level commands by help heading. A test checks that each summary is the first sentence of the command's own help."""
 
+EVERYDAY = {
+    "Deploy": ("new", "plan", "apply", "source", "history", "rollback"),
+    "Monitor and debug": ("status", "ps", "logs", "why", "exec", "ui"),
+    "Operate": ("up", "doctor", "cluster", "node", "secret", "volume"),
+}
+"""The commands that `stackd --help` lists, so that it fits 40 lines."""
+
 
 @click.group(
     cls=SectionedGroup,
     package="stackd.cli.commands",
     sections=SECTIONS,
+    everyday=EVERYDAY,
     aliases_at={
         "info": "stackd.cli.commands.cluster.cluster:info",
         "ls": "stackd.cli.commands.stacks.stack:ls",
@@ -115,13 +123,11 @@ SECTIONS = {
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog=example("stackd up ./stacks", "stackd status", "stackd service ps hello_web"),
+    epilog=example("stackd up ./stacks", "stackd status", "stackd logs hello_web"),
 )
 def cli() -> None:
-    """stackd deploys stacks from a directory or git repository, and keeps a cluster in sync with it.
-
-    Start a node with `stackd up DIR`, then run the other commands from a second terminal. --context, --host and --json may come
-    before or after a command.
+    """stackd keeps a cluster in sync with the stack files in a git repository or directory. Start a node with `stackd up DIR`,
+    then run the other commands from a second terminal.
     """
 
 

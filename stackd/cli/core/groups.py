@@ -87,18 +87,44 @@ class CommandEntry(NamedTuple):
 
 
 class SectionedGroup(LazyGroup):
-    """A lazily loaded click group whose help lists its commands under headings, without importing any of them."""
+    """A lazily loaded click group whose help lists commands under headings, without importing any of them.
 
-    def __init__(self, *args: Any, package: str, sections: Mapping[str, Sequence[CommandEntry]], **attributes: Any) -> None:
-        commands_at = {entry.name: f"{package}.{entry.location}" for entries in sections.values() for entry in entries}
-        super().__init__(*args, commands_at=commands_at, **attributes)
+    `--help` lists the commands that `everyday` names under its headings, and `--help-all` lists all `sections`.
+    """
+
+    def __init__(
+        self,
+        *args: Any,
+        package: str,
+        sections: Mapping[str, Sequence[CommandEntry]],
+        everyday: Mapping[str, Sequence[str]],
+        **attributes: Any,
+    ) -> None:
+        entries = {entry.name: entry for section in sections.values() for entry in section}
+        super().__init__(*args, commands_at={name: f"{package}.{one.location}" for name, one in entries.items()}, **attributes)
         self._sections = sections
+        self._everyday = {heading: [entries[name] for name in names] for heading, names in everyday.items()}
+        self.params.append(
+            click.Option(["--help-all"], is_flag=True, expose_value=False, callback=self._list_all, help="List all commands.")
+        )
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, self._commands_at))  # align the summaries across sections
-        for heading, entries in self._sections.items():
-            with formatter.section(heading):
-                formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
+        _write_sections(formatter, self._everyday)
+
+    def _list_all(self, ctx: click.Context, _option: click.Parameter, is_given: bool) -> None:
+        if is_given and not ctx.resilient_parsing:
+            formatter = ctx.make_formatter()
+            self.format_usage(ctx, formatter)
+            _write_sections(formatter, self._sections)
+            click.echo(formatter.getvalue(), nl=False)
+            ctx.exit()
+
+
+def _write_sections(formatter: click.HelpFormatter, sections: Mapping[str, Sequence[CommandEntry]]) -> None:
+    width = max(len(entry.name) for entries in sections.values() for entry in entries)  # aligns summaries across sections
+    for heading, entries in sections.items():
+        with formatter.section(heading):
+            formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
 
 
 def find_command(root: click.Group, words: Sequence[str]) -> tuple[click.Command, int]:

@@ -11,8 +11,14 @@ from stackd.cli.main import SECTIONS, cli
 from tests.support.fakes.cli_runner import CliRunner
 
 
-def test_help_lists_every_command_under_exactly_one_heading(stackd: CliRunner) -> None:
-    blocks = [block.splitlines() for block in stackd("--help").out.split("\n\n")]
+def test_help_fits_40_lines_and_says_how_to_list_the_other_commands(stackd: CliRunner) -> None:
+    lines = stackd("--help").out.splitlines()
+    assert len(lines) <= 40
+    assert {"--help-all", "apply", "rollback", "status"} <= {line.split()[0] for line in lines if line}
+
+
+def test_help_all_lists_every_command_under_exactly_one_heading(stackd: CliRunner) -> None:
+    blocks = [block.splitlines() for block in stackd("--help-all").out.split("\n\n")]
     sections = {lines[0].removesuffix(":"): lines[1:] for lines in blocks if lines[0].removesuffix(":") in SECTIONS}
     assert list(sections) == list(SECTIONS)
     listed = [line.split()[0] for lines in sections.values() for line in lines]
