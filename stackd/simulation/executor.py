@@ -25,6 +25,8 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.health import resolve_health_check
+from stackd.agent.executor.host_folders import FolderKind
+from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -36,7 +38,7 @@ from stackd.engine.state.data_identity import (
     DiskState,
     FoundCopy,
 )
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
@@ -44,6 +46,9 @@ from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FakeVolume, FencedSlot
 from stackd.spec.stack import ContainerSpec
 from stackd.util.retry import first_of
+
+FILE_SERVER = "/nfs/"
+"""The path at which all simulated hosts mount the same files."""
 
 _GONE = ExitStatus(code=137, error="the container no longer exists")
 
@@ -79,9 +84,12 @@ class FakeController:
             raise TaskFault("image.registry.unreachable", "503 Service Unavailable", retry=Retry.LATER)
         self._check_files()
         assignment = self._context.assignment
-        for name in persistent_volumes(self._context.spec):
+        kept = [kept_volume(self._context, target) for target in await self.volume_targets()]
+        folders = [path for path in writable_folders(self._context.spec) if not path.startswith(FILE_SERVER)]
+        names = (*persistent_volumes(self._context.spec), *folders, *kept)
+        for name in names:
             self._host.volumes.setdefault(name, FakeVolume())
-        volumes = persistent_volumes(self._context.spec) if assignment.slot else ()
+        volumes = names if assignment.slot else ()
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
@@ -172,6 +180,9 @@ class FakeController:
         yield [LogLine(at=at, stream="stdout", line=line) for at, line in wanted]
         if follow and container.exit_code is None:
             await container.ended.wait()
+
+    async def volume_targets(self) -> tuple[str, ...]:
+        return anonymous_targets(self._context, self._context.spec.container.mounts)
 
     async def log_files(self) -> None:
         return None
@@ -316,6 +327,11 @@ class FakeVolumes:
         if (volume := self.volumes.get(name)) is None:
             return FoundCopy(name=name, state=DiskState.ABSENT)
         return FoundCopy(name=name, state=DiskState.FILLED if volume.rows else DiskState.EMPTY, mark=volume.mark)
+
+    async def find_folder(self, path: str) -> FolderKind:
+        if path.startswith(FILE_SERVER):
+            return FolderKind.OTHER
+        return FolderKind.LOCAL if path in self._host.volumes else FolderKind.ABSENT
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:
         self.volumes[name].mark = mark

@@ -16,6 +16,7 @@ from typing import Protocol
 import msgspec
 
 from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
@@ -198,6 +199,10 @@ class Controller(Protocol):
         """
         ...
 
+    async def volume_targets(self) -> tuple[str, ...]:
+        """Return the paths at which the prepared task has kept anonymous volumes, also those of its image. Raises TaskFault."""
+        ...
+
     async def log_files(self) -> LogFiles | None:
         """Return the files of the task's log, or None if only `logs` can read it. Raises TaskFault."""
         ...
@@ -288,6 +293,10 @@ class VolumeBackend(Protocol):
 
         Raises TaskFault or OSError if it can't tell.
         """
+        ...
+
+    async def find_folder(self, path: str) -> FolderKind:
+        """Say what the host has at a bind mount's source."""
         ...
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:

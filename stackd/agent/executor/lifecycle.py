@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
-import posixpath
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import TaskContext
+from stackd.engine.state.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Mount, MountType
 
 
@@ -26,15 +25,16 @@ def service_names(context: TaskContext) -> str:
 
 
 def kept_volume(context: TaskContext, target: str) -> str:
-    """Return the name under which the anonymous volume at `target` outlives its task, or "" if it doesn't.
-
-    The name depends on the service's ID, so a service that is removed and deployed again starts empty.
-    """
+    """Return the name under which the anonymous volume at `target` outlives its task, or "" if it doesn't."""
     task = context.assignment
-    if not context.spec.lifecycle or task.is_canary:
-        return ""
-    digest = hashlib.sha256(f"{task.service_id} {posixpath.normpath(target)}".encode()).hexdigest()[:12]
-    return f"{task.service}.{task.slot}.{digest}"
+    is_kept = context.spec.lifecycle and not task.is_canary
+    return kept_volume_name(task.service_id, task.service, task.slot, target) if is_kept else ""
+
+
+def anonymous_targets(context: TaskContext, mounts: Iterable[Mount]) -> tuple[str, ...]:
+    """Return the targets of those mounts that are kept anonymous volumes."""
+    targets = (one.target for one in mounts if one.type is MountType.VOLUME and not one.source)
+    return tuple(target for target in targets if kept_volume(context, target))
 
 
 def with_kept_volumes(context: TaskContext, mounts: Iterable[Mount]) -> tuple[Mount, ...]:

@@ -33,6 +33,8 @@ class TaskHooks(NamedTuple):
 
     check_volumes: Callable[[], Awaitable[None]] = do_nothing
     """Raises TaskFault if a volume doesn't hold the data that the cluster has recorded for it."""
+    find_data: Callable[[], Awaitable[None]] = do_nothing
+    """Reports the host folders and anonymous volumes of a task that exists on the host."""
     fetch_files: Callable[[], Awaitable[None]] = do_nothing
     """Downloads the files from the stack's git repository that the task bind-mounts."""
     archive_log: Callable[[], Awaitable[None]] = do_nothing
@@ -56,6 +58,8 @@ class TaskOperations:
         """
         try:
             found = await self._controller.adopt()
+            if found is not None:
+                await self._hooks.find_data()
         finally:
             looked_up.set()
         self.presence = Presence.AS_REPORTED
@@ -78,6 +82,7 @@ class TaskOperations:
         await self._hooks.check_volumes()
         await self._hooks.fetch_files()
         handle = await self._controller.prepare()
+        await self._hooks.find_data()
         self._task.transition(TaskState.READY, "prepared", handle=handle)
 
     async def prepare_again(self) -> None:

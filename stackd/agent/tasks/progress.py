@@ -113,6 +113,8 @@ class TaskProgress:
             pid=0 if is_terminal(state) else handle.pid if handle and handle.pid else before.pid,
             running_at=before.running_at,
             ports=before.ports,
+            data=before.data,
+            new_volumes=before.new_volumes,
             oom_kills=before.oom_kills,
             listeners=before.listeners,
             check_interval_ns=before.check_interval_ns,

@@ -25,12 +25,12 @@ from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
+from stackd.agent.tasks.task_data import check_data, data_names, find_data
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
@@ -144,7 +144,8 @@ class TaskSet:
         return [
             runner
             for runner in self._runners.values()
-            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING and volume in persistent_volumes(runner.spec)
+            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING
+            and volume in data_names(runner.spec, runner.status)
         ]
 
     @asynccontextmanager
@@ -339,7 +340,7 @@ class TaskSet:
 
     def _runs_on_disputed_copy(self, task_id: TaskId) -> bool:
         runner = self._runners.get(task_id)
-        return runner is not None and runner.is_started and self.inventory.is_disputed(persistent_volumes(runner.spec))
+        return runner is not None and runner.is_started and self.inventory.is_disputed(data_names(runner.spec, runner.status))
 
     def _wake_runners(self) -> None:
         """Make every task's state machine check whether what it was waiting for is now available."""
@@ -354,19 +355,21 @@ class TaskSet:
             stored.assignment, self._files.with_local_paths(pin_image_digest(stored.spec)), contents, networks
         )
         controller = self._executor.controller(context)
+        progress = TaskProgress(stored, self._store, self._on_status, self._clock)
         node = Surroundings(
             missing_inputs=partial(missing_inputs, stored.spec, context),
             is_slot_busy=partial(self._is_slot_busy, stored.assignment),
-            is_volume_locked=partial(self._uses_locked_volume, stored.spec),
+            is_volume_locked=partial(self._uses_locked_volume, progress),
             has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
             is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
         )
         hooks = TaskHooks(
-            check_volumes=partial(self.inventory.check, persistent_volumes(stored.spec)),
+            check_volumes=partial(check_data, progress, self.inventory),
+            find_data=partial(find_data, progress, controller, self._executor.volumes),
             fetch_files=partial(self._files.fetch, stored.spec, self._executor.volumes),
             archive_log=partial(self._archive_log, stored.assignment, controller) if self._archive_log else do_nothing,
         )
-        return TaskRunner(TaskProgress(stored, self._store, self._on_status, self._clock), controller, context, node, hooks)
+        return TaskRunner(progress, controller, context, node, hooks)
 
     def _start_runner(self, stored: StoredTask) -> TaskRunner:
         runner = self._new_runner(stored)
@@ -394,8 +397,8 @@ class TaskSet:
         )
         return any((other.stack, other.service) == service for other in stopping)
 
-    def _uses_locked_volume(self, spec: TaskSpec) -> bool:
-        return self._volume_locks.total() > 0 and any(self._volume_locks[volume] for volume in persistent_volumes(spec))
+    def _uses_locked_volume(self, task: TaskProgress) -> bool:
+        return self._volume_locks.total() > 0 and any(self._volume_locks[one] for one in data_names(task.spec, task.status))
 
     def _on_status(self, status: TaskStatus) -> None:
         self._status_changed.set()

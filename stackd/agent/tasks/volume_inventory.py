@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import VolumeBackend
+from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
@@ -59,12 +61,25 @@ class VolumeInventory:
         if not (expected := {name: self._expected[name] for name in names if name in self._expected}):
             return
         try:
-            copies = await self._volumes.find_volumes(expected)
+            copies = await self._find(expected)
         finally:
             self._due.set()
         for found in copies:
             if mismatch := find_mismatch(expected[found.name], found):
                 raise TaskFault("agent.volume.mismatch", f"volume {found.name} {mismatch}", hint="run `stackd status`")
+
+    async def absent(self, names: Iterable[str]) -> tuple[str, ...]:
+        """Return those of the volumes that this node doesn't have, and isn't expected to. Raises TaskFault."""
+        unknown = [name for name in names if name not in self._expected and "{{" not in name]
+        return tuple(one.name for one in await self._find(unknown) if one.state is DiskState.ABSENT) if unknown else ()
+
+    async def _find(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+        """Describe volumes and host folders. A folder belongs to the user, so it has no mark."""
+        found = await self._volumes.find_volumes([name for name in names if not is_folder(name)], with_marked=with_marked)
+        for path in filter(is_folder, names):
+            is_absent = await self._volumes.find_folder(path) is FolderKind.ABSENT
+            found.append(FoundCopy(name=path, state=DiskState.ABSENT if is_absent else DiskState.OPAQUE))
+        return found
 
     async def first_report(self, *, can_inspect: bool) -> tuple[FoundCopy, ...] | None:
         """Return the volumes for the start of a session, or None if they can't be inspected now."""
@@ -91,7 +106,7 @@ class VolumeInventory:
         expected = self._expected
         try:
             async with asyncio.timeout(SCAN_TIMEOUT_SECONDS):
-                copies = await self._volumes.find_volumes(expected, with_marked=True)
+                copies = await self._find(expected, with_marked=True)
         except (StackdError, OSError) as error:  # TimeoutError is an OSError
             log.debug("failed to inspect the volumes: error=%r", error)
             return

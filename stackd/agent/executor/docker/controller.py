@@ -40,7 +40,7 @@ from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
 from stackd.agent.executor.health import resolve_health_check
-from stackd.agent.executor.lifecycle import kills_unhealthy
+from stackd.agent.executor.lifecycle import kept_volume, kills_unhealthy
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.proc_stats import read_kernel_file
@@ -326,6 +326,11 @@ class DockerController:
 
     def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
         return self._log().read(follow=follow, tail=tail, since=since)
+
+    async def volume_targets(self) -> tuple[str, ...]:
+        container = await self._container.find()
+        volumes = container.volumes if container is not None else ()
+        return tuple(target for target, name in volumes if name == kept_volume(self._context, target))
 
     async def log_files(self) -> LogFiles | None:
         return await self._log().files()

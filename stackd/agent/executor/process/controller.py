@@ -31,7 +31,7 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check, exit_of, stop_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
-from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
+from stackd.agent.executor.lifecycle import anonymous_targets, kills_unhealthy, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
@@ -267,6 +267,9 @@ class ProcessController:
         monitor = self._monitor() if follow else None
         async for block in read_log(self._directory.path, monitor, tail=tail, since=since):
             yield block
+
+    async def volume_targets(self) -> tuple[str, ...]:
+        return anonymous_targets(self._context, self._container.mounts)
 
     async def log_files(self) -> LogFiles:
         return LogFiles(self._directory.path / "log", LogFormat.LINES)

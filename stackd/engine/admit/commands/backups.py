@@ -18,6 +18,7 @@ from stackd.engine.admit.inputs import (
     SetBackupTarget,
 )
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
@@ -34,8 +35,8 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.task_data import data_of_task, users_of
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PauseReason
 from stackd.engine.state.volume_copies import (
@@ -201,6 +202,10 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
     """
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
+    holders = {holder for name in given.names for holder in users_of(draft, copy_on(draft, name, given.node))}
+    services = filter(None, map(draft.service_named, sorted({holder.service for holder in holders})))
+    if why := why_unfit(draft, services, given.to, holders):  # the room may have been taken while the data was copied
+        raise Refusal("volume.unsuitable", f"cannot move {given.names[0]} to {hostname}: {why}", "choose another node")
     for name in given.names:
         copy = draft.volumes.get(f"{name}@{given.node}")
         if copy is None or not copy.holders:
@@ -234,8 +239,7 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
     affected: dict[ServiceId, set[SlotKey]] = {}
     restarted = []
     for task in draft.tasks_of_node(node):
-        row = draft.specs.get(task.spec)
-        uses = row is not None and not set(volumes).isdisjoint(persistent_volumes(row.spec))
+        uses = not set(volumes).isdisjoint(data_of_task(draft, task))
         if uses and is_live(task) and not is_terminal(draft.status_of(task.id).state):
             affected.setdefault(task.service_id, set()).add(slot_key(task))
     for service_id in sorted(affected):

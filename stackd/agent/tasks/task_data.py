@@ -1,0 +1,45 @@
+"""Finds out which data one task has on this node, and adds that to its status (`engine.state.task_data`)."""
+
+from __future__ import annotations
+
+import posixpath
+
+from msgspec.structs import replace
+
+from stackd.agent.executor.base import Controller, VolumeBackend
+from stackd.agent.executor.host_folders import FolderKind
+from stackd.agent.tasks.progress import TaskProgress
+from stackd.agent.tasks.volume_inventory import VolumeInventory
+from stackd.engine.state.data_identity import DataMount
+from stackd.engine.state.persistent_volumes import kept_volume_name, persistent_volumes, writable_folders
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import TaskState
+from stackd.spec.stack import TaskSpec
+
+
+def data_names(spec: TaskSpec, status: TaskStatus) -> tuple[str, ...]:
+    """Return the names of the volumes that a task mounts, and of the host folders that it writes to."""
+    return tuple(dict.fromkeys((*persistent_volumes(spec), *writable_folders(spec), *(one.name for one in status.data))))
+
+
+async def check_data(task: TaskProgress, inventory: VolumeInventory) -> None:
+    """Raise TaskFault unless the task's data is what the cluster has recorded. Report the volumes that it will create."""
+    await inventory.check(data_names(task.spec, task.status))
+    if task.status.state is TaskState.PREPARING and (new := await inventory.absent(persistent_volumes(task.spec))):
+        task.amend(replace(task.status, new_volumes=new))
+
+
+async def find_data(task: TaskProgress, controller: Controller, volumes: VolumeBackend) -> None:
+    """Report the local host folders and the kept anonymous volumes of a task that exists on the host. Raises TaskFault."""
+    if task.status.data:
+        return
+    assignment, found = task.assignment, []
+    for path, mount in writable_folders(task.spec).items() if assignment.slot else ():
+        fixed, is_template, _ = path.partition("{{")
+        kind = await volumes.find_folder(posixpath.dirname(fixed) if is_template else path)
+        if kind is FolderKind.LOCAL or (kind is FolderKind.ABSENT and mount.create_host_path):
+            found.append(DataMount(name=path, target=mount.target))
+    for target in await controller.volume_targets() if task.spec.lifecycle else ():
+        name = kept_volume_name(assignment.service_id, assignment.service, assignment.slot, target)
+        found.append(DataMount(name=name, target=target))
+    task.amend(replace(task.status, data=tuple(found)))
