@@ -36,6 +36,13 @@ class NetworkMember(Record):
     host: str = ""
     is_standby: bool = False
     """The task gets connections before it is healthy, as under Compose, while its service has no other."""
+    seeks_peers: bool = False
+    """The task is slow to listen, perhaps because it first looks for itself and its peers in DNS."""
+
+    @property
+    def is_in_dns(self) -> bool:
+        """Return True if the names that lead to all tasks of its service include this one."""
+        return self.balanced or self.seeks_peers
 
 
 class NetworkService(Record):

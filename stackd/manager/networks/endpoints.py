@@ -292,7 +292,11 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
     hostname = _hostname(view, task) if held else ""
     is_starting = status.state is TaskState.STARTING and task.desired <= TaskState.COMPLETE
     is_standby = is_starting and (row := view.specs.get(task.spec)) is not None and bool(row.spec.lifecycle)
-    return {(one.network, task.service_id): _member(task, one, hostname, is_standby=is_standby) for one in held}
+    seeks_peers = is_starting and bool(status.missing_ports)
+    return {
+        (one.network, task.service_id): _member(task, one, hostname, is_standby=is_standby, seeks_peers=seeks_peers)
+        for one in held
+    }
 
 
 def _hostname(view: View, task: Task) -> str:
@@ -317,7 +321,7 @@ def _container_member(container: AttachedContainer, attachment: Attachment) -> N
     return NetworkMember(task_id=container.id, node_id=container.node_id, slot=0, v4=v4, v6=v6, balanced=container.runs)
 
 
-def _member(task: Task, attachment: Attachment, hostname: str, *, is_standby: bool) -> NetworkMember:
+def _member(task: Task, attachment: Attachment, hostname: str, *, is_standby: bool, seeks_peers: bool) -> NetworkMember:
     v4, v6 = bare_addresses(attachment)
     return NetworkMember(
         task_id=task.id,
@@ -328,6 +332,7 @@ def _member(task: Task, attachment: Attachment, hostname: str, *, is_standby: bo
         balanced=task.desired <= TaskState.COMPLETE,
         hostname=hostname,
         is_standby=is_standby,
+        seeks_peers=seeks_peers,
     )
 
 

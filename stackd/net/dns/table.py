@@ -258,7 +258,7 @@ def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
     for hostname, own in by_hostname.items():
         claim = claim_to(service, own[0].member.hostname)
         entries[hostname] = _combined(service, [task.entry for task in own])._replace(claim=claim)
-    ready = _combined(service, [task.entry for task in tasks if task.member.balanced])
+    ready = _combined(service, [task.entry for task in tasks if task.member.is_in_dns])
     found = _entry(service, names.virtual, SERVICE_TTL_SECONDS) if names.virtual.addresses else ready
     claims = {name: claim_to(service, name) for name in (*service.aliases, service.name)}
     for name, claim in sorted(claims.items(), key=lambda item: item[1], reverse=True):

@@ -70,7 +70,7 @@ def _service_text(service: NetworkService, known: _ServiceText | None) -> _Servi
         return known
     before = known.task_lines if known and known.service.identity == service.identity else {}
     task_lines = {member: before.get(member) or _task_line(service, member) for member in service.members}
-    ready = [member.v4 for member in service.members if member.balanced]
+    ready = [member.v4 for member in service.members if member.is_in_dns]
     own = "".join(
         _line(service.stack, addresses, prefix + name, claim_to(service, name))
         for prefix, addresses in (("", [service.v4] if service.v4 or service.v6 else ready), ("tasks.", ready))

@@ -9,6 +9,7 @@ import dns.message
 import dns.rcode
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from stackd.net.dns import table as table_module
 from stackd.net.dns.resolver import resolve_query
@@ -62,6 +63,13 @@ def test_task_outside_load_balancing_resolves_only_by_its_own_name() -> None:
     table = a_table(a_service("shop", "db", a_member("db", 1, "10.0.0.2", balanced=False, hostname="new"), "10.0.0.3"))
     assert records_for("db", A, table) == records_for("tasks.db", A, table) == ["10.0.0.3"]
     assert records_for("new", A, table) == ["10.0.0.2"]
+
+
+def test_task_that_is_slow_to_listen_finds_itself_among_its_peers() -> None:
+    table = a_table(
+        a_service("shop", "db", replace(a_member("db", 1, "10.0.0.2", balanced=False), seeks_peers=True), "10.0.0.3")
+    )
+    assert records_for("tasks.db", A, table) == ["10.0.0.2", "10.0.0.3"]
 
 
 def test_unknown_names_are_left_to_the_upstream_resolver() -> None:
