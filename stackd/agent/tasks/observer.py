@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -72,14 +72,21 @@ class TaskObserver:
         """Report the end of the task's log during a block."""
         return self._polling(self._look_at_log, JOB_POLL_SECONDS, POLL_GROWTH)
 
-    def watching_sockets(self) -> AbstractContextManager[None]:
+    @contextmanager
+    def watching_sockets(self) -> Iterator[None]:
         """Report the task's sockets during a block. The first report is immediate, so that it is sent in one status with the
-        change to RUNNING.
+        change to RUNNING. The last one tells its successor what it served.
         """
         self._task.amend(self._with_sockets())
         if self._task.status.listeners is None:
-            return nullcontext()
-        return self._polling(self._look_at_sockets, SOCKET_POLL_SECONDS, POLL_GROWTH)
+            yield
+            return
+        try:
+            with self._polling(self._look_at_sockets, SOCKET_POLL_SECONDS, POLL_GROWTH):
+                yield
+        finally:
+            if (last := self._with_sockets()).listeners:
+                self._task.amend(last)
 
     def report_missing_ports(self, pid: int, sockets: tuple[ListeningSocket, ...], missing: tuple[int, ...]) -> None:
         """Report where a starting task listens, and where it doesn't yet. Routes follow `missing`, so it needs no budget."""

@@ -7,19 +7,21 @@ no task.
 from __future__ import annotations
 
 from collections import defaultdict
-from functools import cache
+from collections.abc import Iterable
+from functools import cache, partial
 
 from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId
 from stackd.engine.slots.readiness import is_proven
 from stackd.engine.slots.rollout_state import current_rollout
-from stackd.engine.slots.slots import is_live, is_running
+from stackd.engine.slots.slots import is_running
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, reachable_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes import has_ingress_node, routers_of
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 
@@ -31,38 +33,50 @@ POOL_SIZE = 10
 
 
 def inherit_served_ports(draft: Draft) -> None:
-    """Set `must_serve` of the tasks that this decision has created. A new replica follows the oldest running one."""
+    """Set `must_serve` of the tasks that this decision creates or lets start. A new replica follows another one."""
 
     @cache
     def is_exposed(id: ServiceId) -> bool:
         service = draft.services.get(id)
         return service is not None and not service.iteration and bool(_targets(draft, service))
 
-    @cache
-    def oldest_replica(id: ServiceId) -> Task | None:
-        tasks = draft.tasks_of_service(id) if draft.ledger.running.count(id) else ()
-        return min((one for one in tasks if _is_up(draft, one)), key=lambda one: (one.version, one.id), default=None)
-
+    of_service = cache(partial(served_by_service, draft))
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
-        if draft.former(Task, task.id) is not None or not is_exposed(task.service_id):
-            continue
-        earlier = [one for one in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if one.version < task.version]
-        before = max(earlier, key=lambda one: (is_running(draft, one), one.version, one.id), default=None)
-        if (before := before or oldest_replica(task.service_id)) and (names := served_by(draft, before)):
-            draft.put(replace(task, must_serve=names))
+        former = draft.former(Task, task.id)
+        is_due = former is None or (former.desired, task.desired) == (TaskState.READY, TaskState.RUNNING)
+        if is_due and is_exposed(task.service_id):
+            before = _predecessor(draft, draft.tasks_in_slots(task.service_id, {slot_key(task)}), task.version)
+            if names := of_service(task.service_id) if before is None else _served_by(draft, before):
+                draft.put(replace(task, must_serve=_stored({*task.must_serve, *names})))
 
 
-def served_by(view: View, task: Task) -> tuple[str, ...]:
+def served_by_service(draft: Draft, id: ServiceId) -> tuple[str, ...]:
+    """Return the routes and ports that a new replica of a service must serve. This reads all its tasks."""
+    if (task := _predecessor(draft, draft.tasks_of_service(id), draft.next_version)) is not None:
+        return _stored(_served_by(draft, task))
+    return service.served_at_stop if (service := draft.services.get(id)) is not None else ()
+
+
+def _predecessor(view: View, tasks: Iterable[Task], before_version: int) -> Task | None:
+    earlier = (one for one in tasks if one.version < before_version)
+    return max(earlier, key=lambda one: (is_running(view, one), one.version, one.id), default=None)
+
+
+def _stored(names: set[str]) -> tuple[str, ...]:
+    return tuple(sorted(names)[:NAMES_MAX])
+
+
+def _served_by(view: View, task: Task) -> set[str]:
     """Return the routes and ports that a task serves. One that doesn't run also passes on those that it should have served, so
     that a failed release doesn't excuse the next.
     """
     status, service = view.status_of(task.id), view.services.get(task.service_id)
     if service is None:
-        return ()
+        return set()
     listening = reachable_ports(status.listeners)
     listening |= {IMAGE_PORT} if status.image_port in listening else set()
     served = {name for name, ports in _targets(view, _version_of(service, task)).items() if ports <= listening}
-    return tuple(sorted(served.union(() if is_running(view, task) else task.must_serve))[:NAMES_MAX])
+    return served if is_running(view, task) else served.union(task.must_serve)
 
 
 def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | None:
@@ -107,10 +121,6 @@ def _pooled(ports: set[int]) -> set[int]:
 
 def _version_of(service: Service, task: Task) -> Service:
     return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
-
-
-def _is_up(view: View, task: Task) -> bool:
-    return is_live(task) and is_running(view, task)
 
 
 def _lends_network(view: View, service: Service) -> bool:

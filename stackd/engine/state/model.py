@@ -280,6 +280,8 @@ class Service(Record, tag="service"):
     """
     stop: Annotated[Stop | None, since(7)] = None
     data_at_stop: Annotated[DataAtStop | None, since(8)] = None
+    served_at_stop: Annotated[tuple[str, ...], since(8)] = ()
+    """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
 
     @property
     def key(self) -> str:

@@ -9,6 +9,7 @@ from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, service_of, stack_of
 from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.orchestrate.served_ports import served_by_service
 from stackd.engine.slots.data_at_stop import read_data_at_stop
 from stackd.engine.slots.dependencies import dependencies_of
 from stackd.engine.slots.job_attempts import is_protected, migrations_using, running_attempts
@@ -63,7 +64,8 @@ def _stop(draft: Draft, dirty: Dirty, service: Service, stop: Stop, principal: P
         pause_service(draft, dirty, PauseService(name=service.name, principal=principal))
         stop = replace(stop, paused_rollout=rollout.generation)
     data = read_data_at_stop(draft, service, has_worked=worked)
-    service = replace(service, stop=stop, data_at_stop=data, has_worked=worked, frozen="", version=draft.next_version)
+    service = replace(service, data_at_stop=data, served_at_stop=served_by_service(draft, service.id))
+    service = replace(service, stop=stop, has_worked=worked, frozen="", version=draft.next_version)
     draft.put(service)
     end_run(draft, dirty, service, f"stopped by {stop.by}")
 

@@ -114,3 +114,18 @@ def test_log_is_reported_for_a_job_that_keeps_running_and_a_replica_that_exits(d
             assert (bench.state, bench.reports[-1].last_lines) == (TaskState.COMPLETE, ended)
 
     scenario(main)
+
+
+def test_a_socket_that_was_opened_just_before_the_stop_is_reported(monkeypatch):
+    sockets = []
+    monkeypatch.setattr(FakeController, "listeners", lambda self, pid: tuple(sockets))
+
+    async def main(host):
+        async with working(host, spec=PUBLISHED) as bench:
+            await asyncio.sleep(300)
+            sockets.append(ListeningSocket(port=80, address="0.0.0.0"))
+            bench.set_desired(TaskState.SHUTDOWN)
+            await bench.reach(TaskState.SHUTDOWN)
+            assert bench.reports[-1].listeners == tuple(sockets)
+
+    scenario(main)
