@@ -321,6 +321,8 @@ class NodeView(View, frozen=True, kw_only=True):
     probed: tuple[str, ...] = ()
     drain_waits_for: tuple[str, ...] = ()
     """The running migrations that keep tasks on the drained node."""
+    awaited_members: tuple[str, ...] = ()
+    """The missing members for which others stay on it."""
 
 
 class BackupView(View, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
 from stackd.manager.views.ingress import ingress_settings_view
+from stackd.manager.views.members import awaited_by_drain
 from stackd.manager.volumes.views import backup_view
 
 UNHEALTHY = "unhealthy"
@@ -65,6 +66,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         disks=tuple(map(disk_view, description.disks)) if description else (),
         warnings=tuple(f"{one.effect}: {one.cause} (fix: {one.hint})" for one in node_warnings(view, status)) if status else (),
         probed=tuple(one.path for one in status.description.paths) if status and status.state is NodeState.READY else (),
+        awaited_members=awaited_by_drain(view, node.id),
         drain_waits_for=_awaited_migrations(view, node) if node.availability is Availability.DRAIN else (),
     )
 

@@ -28,6 +28,7 @@ from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.host_groups import split_group_problems
 from stackd.manager.views.image_lookups import lookup_problems
 from stackd.manager.views.ingress import name_problems
+from stackd.manager.views.members import member_problems
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.overview import Overview, overview_of
@@ -65,6 +66,7 @@ FINDERS = (
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
+    Finder("members", lambda view, _now: member_problems(view)),
     Finder("backups", backup_problems),
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("drills", drill_problems),

@@ -32,6 +32,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backups import VolumeBackups, check_undisputed, snapshot_label
 from stackd.manager.volumes.histories import snapshot_tags
+from stackd.manager.volumes.member_holds import MemberHold
 
 
 def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
@@ -98,6 +99,16 @@ class VolumeMover:
         """Move volumes to the node `to` by backing them up to `target` and restoring them there, yielding progress messages.
         Raises StackdError, in which case the volumes stay on their old node.
         """
+        async with aclosing(MemberHold(view, self._command, copies[0], is_backup=False)) as hold:
+            async for reason in hold.wait():
+                yield reason
+            async with aclosing(self._move(view, copies, target, to, principal, hold)) as steps:
+                async for step in steps:
+                    yield step
+
+    async def _move(
+        self, view: View, copies: list[Volume], target: BackupTarget, to: NodeId, principal: Principal, hold: MemberHold
+    ) -> AsyncGenerator[str]:
         source = copies[0].node_id
         if len(copies) > 1:  # pre-copy, or the service would be down during the second volume's first backup
             for copy in copies:
@@ -119,6 +130,7 @@ class VolumeMover:
                 await leaving.enter_async_context(aclosing(reports))
                 async for report in _until_made(reports):
                     if report.stops:
+                        await hold.take()  # another member may have gone during the copy
                         why = "its volume is being moved to another node"
                         await self._command(RestartVolumeUsers(name=copy.name, node=source, reason=why, principal=principal))
                     if report.step:

@@ -122,7 +122,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.option(
     "--bind", default="", metavar="ENTRY", help="Bind the node to this entry of the cluster file, which sets its labels."
 )
-@click.option("--force", is_flag=True, help="Drain at once, even if that interrupts a running migration.")
+@click.option("--force", is_flag=True, help="Drain at once, even if that interrupts a migration or risks a quorum.")
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation if a drain or a change of labels stops services.")
 @wait_options
 @result_option
@@ -145,7 +145,8 @@ def update(
     """Update a node and wait for the change to take effect.
 
     With `--availability drain`, waits until no tasks run on the node. Services with volumes on the node are stopped. A
-    running migration, and the services that it depends on, stay until it has ended.
+    running migration, and the services that it depends on, stay until it has ended. A member of a replicated database
+    stays while another is missing.
     """
     if force and availability != Availability.DRAIN:
         raise click.UsageError("--force needs --availability drain")
@@ -209,7 +210,7 @@ def _print_drain_forecast(daemon: Daemon, target: NodeView) -> None:
         if error.code != "api.method.unknown":
             click.echo(f"warning: cannot predict the effect of the drain: {error.message}", err=True)
         return
-    for line in loss.left_behind:
+    for line in (*loss.left_behind, *loss.members):
         click.echo(f"warning: {line}", err=True)
     if loss.services:
         click.echo(f"While {target.hostname} is drained:\n{shortfall_table(loss)}", err=True)
@@ -367,6 +368,7 @@ def _drain_progress(daemon: Daemon, one: NodeView) -> tuple[str, bool]:
     """Return the progress of a node drain, and True once it is complete. Tasks that are still stopping count as remaining."""
     left = sum(task.state not in _TERMINAL_STATES for task in daemon.call(TASKS, ListRequest(node=one.id)).items)
     why = f", waiting for the migration {', '.join(one.drain_waits_for)} (--force interrupts it)" if one.drain_waits_for else ""
+    why += f", waiting for the member {', '.join(one.awaited_members)} (--force risks the quorum)" * bool(one.awaited_members)
     return (f"{count(left, 'task')} left{why}", False) if left else ("drained", True)
 
 
