@@ -15,8 +15,12 @@ from stackd.cli.stack_files import read_merged_document
 from stackd.spec.docker.bodies import docker_bodies
 from stackd.spec.interpolate import is_text
 from stackd.spec.load import LoadedDocument
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, SWARM_DIALECT
+from stackd.spec.nodes import Scalar
 from stackd.spec.problems import Problems
 from stackd.spec.render import as_stack_file, render
+from stackd.spec.stack import MountType
+from stackd.spec.value import EXTENSION
 from stackd.spec.yaml_writer import yaml_text
 
 
@@ -45,7 +49,7 @@ def config(ctx: click.Context, invocation: Invocation, selection: StackSelection
         case "json":
             click.echo(_indented(_document(loaded)))
         case _:
-            click.echo(yaml_text(as_stack_file(_document(loaded))), nl=False)
+            click.echo(yaml_text(as_stack_file(_with_dialect(_document(loaded), loaded))), nl=False)
 
 
 for command in configs.config.commands.values():
@@ -64,6 +68,32 @@ def _check_folder(path: str) -> None:
 
 def _document(loaded: LoadedDocument) -> dict[str, Any]:
     return render(loaded.document, loaded.around.files.directory, loaded.around.environment)
+
+
+def _with_dialect(shown: dict[str, Any], loaded: LoadedDocument) -> dict[str, Any]:
+    """Add what a stack under Compose's rules needs to mean the same when the output is deployed."""
+    around = loaded.around
+    if around.env_file_format != COMPOSE_FORMAT:
+        return shown
+    rules = {"dialect": around.dialect, "env_file": "" if around.dialect == COMPOSE_DIALECT else COMPOSE_FORMAT}
+    shown.setdefault(EXTENSION, {}).update({key: value for key, value in rules.items() if value})
+    for name, service in loaded.document.services.items() if around.dialect != SWARM_DIALECT else ():
+        for index, mount in enumerate(service.volumes):
+            mounts = shown["services"][name]["volumes"]
+            if mount.value.type == MountType.BIND and isinstance(mount.node, Scalar):
+                mounts[index] = _short_bind(mounts[index], mount.value.relabel)
+    return shown
+
+
+def _short_bind(mount: dict[str, Any], relabel: str) -> dict[str, Any] | str:
+    """Return the equivalent of a bind mount in Compose's short syntax, which creates its folder and alone can relabel it."""
+    bind = mount.get("bind", {})
+    if mount["source"].endswith(".sock") or ":" in mount["source"]:
+        return mount
+    if not relabel:
+        return mount | {"bind": bind | {"create_host_path": True}}
+    options = filter(None, ("ro" if mount.get("read_only") else "", bind.get("propagation"), relabel))
+    return f"{mount['source']}:{mount['target']}:{','.join(options)}"
 
 
 def _bodies(loaded: LoadedDocument) -> dict[str, Any]:

@@ -1,0 +1,32 @@
+"""Tests that `stackd config` prints what the `defaults` line has chosen, as a file that deploys to the same specs."""
+
+import pytest
+
+from tests.support.builders.spec import load
+
+STACK = """\
+name: shop
+services:
+  web:
+    image: web
+    depends_on: [db]
+    healthcheck: {test: check}
+    x-stackd: {route: "shop.example.com:80", pin_image: false}
+  db:
+    image: db
+    volumes: [./data:/data, "/srv/conf:/conf:ro,z", /run/a.sock:/a.sock]
+    deploy: {replicas: 3}
+    x-stackd: {volumes: {when_lost: restore}, backup: {schedule: "@daily"}}
+"""
+
+
+@pytest.mark.parametrize("dialect", ["swarm", "compose"])
+def test_printed_stack_needs_no_defaults_line(stackd, tmp_path, dialect):
+    rules = f"{{defaults: 1.2, dialect: {dialect}}}"
+    (tmp_path / ".stackd.yaml").write_text(rules)
+    (tmp_path / "shop.yaml").write_text(STACK)
+    printed = stackd("config", "-f", str(tmp_path / "shop.yaml")).out
+    assert ("order: start-first" in printed, "defaults:" in printed) == (True, False)
+    assert load(printed).spec == load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
+    (tmp_path / "shop.yaml").write_text(printed)
+    assert stackd("config", "-f", str(tmp_path / "shop.yaml")).out == printed
