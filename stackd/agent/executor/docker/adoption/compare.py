@@ -123,9 +123,13 @@ def _user_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def _health(check: Body | None, base: Body) -> Body:
-    """Return the effective health check. Fields that are zero or missing are inherited from the image."""
+    """Return the effective health check. Fields that are zero or missing are inherited from the image.
+
+    The pace of the first checks is left out, because the container has already started.
+    """
     specified = {key: value for key, value in (check or {}).items() if value}
-    return {**(base.get("Healthcheck") or {}), **specified}
+    effective = {**(base.get("Healthcheck") or {}), **specified}
+    return {name: value for name, value in effective.items() if name not in ("StartPeriod", "StartInterval")}
 
 
 def _ports(bindings: Mapping[str, Any] | None) -> set[tuple[str, str, str]]:

@@ -38,6 +38,11 @@ def test_container_comparison_treats_image_defaults_as_specified() -> None:
     assert compared(a_container(), env=("PATH=/bin",), command=("serve",)) == ()
 
 
+def test_running_container_needs_no_replacement_for_the_pace_of_its_first_checks() -> None:
+    check = Healthcheck(test=("CMD", "true"), start_period_ns=10**10, start_interval_ns=10**8)
+    assert compared(a_container(Healthcheck={"Test": ["CMD", "true"]}), healthcheck=check) == ()
+
+
 def test_container_comparison_reports_only_the_image_if_that_differs() -> None:
     assert compared(a_container() | {"Image": "sha256:2"}) == ("image",)
 
