@@ -22,6 +22,7 @@ from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
 from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
+from stackd.spec.read.defaults import NEWEST_DEFAULTS
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
@@ -149,9 +150,10 @@ def _settings_for(
             stacks[names[file.path]] = replace(rules, files=file.paths if file.is_declared else None)
     single, paths = [file for file in files if not file.is_declared], set(tree.paths())
     return SourceSettings(
-        top=_RULES[usual],
+        top=replace(_RULES[usual], defaults=NEWEST_DEFAULTS),
         stacks=stacks,
         skips_errors=True,
+        promotes_stacks=True,
         merges_overrides=any(file.overrides for file in single),
         include=tuple(pattern_for(file.path) for file in single if file.path not in paths or not _counts_everywhere(file.path)),
         names={file.path: names[file.path] for file in single if names[file.path] != _written_name(tree, file)},
@@ -173,9 +175,10 @@ def _excluding_others(
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
+        "defaults": settings.top.defaults,
         **_rules_document(settings.top),
         "overrides": "merge" if settings.merges_overrides else "",
-        "on_error": "skip-stack" if settings.skips_errors else "",
+        "on_error": "skip-stack" if settings.skips_errors and not settings.top.defaults else "",
         "include": list(settings.include),
         "exclude": list(settings.exclude),
         "names": dict(settings.names),

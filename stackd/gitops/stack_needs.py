@@ -164,7 +164,14 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
     stack = LoadedStack(
-        spec, loaded.sources, (), file.path, (), env_file_format=loaded.around.env_file_format, dialect=loaded.around.dialect
+        spec,
+        loaded.sources,
+        (),
+        file.path,
+        (),
+        env_file_format=loaded.around.env_file_format,
+        dialect=loaded.around.dialect,
+        defaults=loaded.around.defaults,
     )
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     return StackNeeds(

@@ -1,3 +1,4 @@
+defaults: "1.2"
 on_failure: revert
 commit_status: {} # on your own server, name the forge: {forge: forgejo}
 pull_requests: {plan: comment}

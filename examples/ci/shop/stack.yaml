@@ -3,6 +3,6 @@ services:
     image: registry.example.com/example/shop:first
     init: true
     deploy:
-      update_config: {order: start-first, monitor: 2s}
+      update_config: {monitor: 2s}
     x-stackd:
       route: shop.example.com:8080

@@ -4,8 +4,8 @@
 name: broken
 
 x-stackd:
+  defaults: "1.2"  # safe values for the keys that this file omits; `stackd config` prints them
   executor: auto   # with Docker, run the image; without, run the command on the host's filesystem
-  pin_image: true  # other changes don't update an image, even if its tag has moved
 
 services:
   web:
@@ -33,7 +33,6 @@ services:
         parallelism: 1
         delay: 10s  # at least as long as monitor, so that a failure stops the update before the next task
         monitor: 10s
-        failure_action: rollback
       rollback_config:
         parallelism: 0
         monitor: 1s

@@ -1,7 +1,6 @@
 # A web application with a database: nginx in front of gunicorn, a migration before each release, a queue worker, and backups.
 x-stackd:
-  executor: container
-  pin_image: true  # other changes don't update an image, even if its tag has moved
+  defaults: "1.2"  # safe values for the keys that this file omits; `stackd config` prints them
 
 x-app: &app
   image: shop:1
@@ -20,8 +19,6 @@ services:
     depends_on: [web]
     x-stackd:
       route: {host: shop.test, port: 80, tls: off}
-    deploy:
-      update_config: {order: start-first}
 
   web:
     <<: *app

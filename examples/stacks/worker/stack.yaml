@@ -4,8 +4,8 @@
 name: work
 
 x-stackd:
+  defaults: "1.2"  # safe values for the keys that this file omits; `stackd config` prints them
   executor: auto   # with Docker, run the image; without, run the command on the host's filesystem
-  pin_image: true  # other changes don't update an image, even if its tag has moved
 
 services:
   worker:

@@ -22,8 +22,8 @@ _STARTER = """\
 name: {name}
 
 x-stackd:
+  defaults: "1.2"                  # safe values for omitted keys, such as a rollback if an update fails
   executor: auto                   # a node without Docker uses its own python3; `container` always runs the image
-  pin_image: true                  # other changes don't update an image, even if its tag has moved
 
 services:
   web:
@@ -44,9 +44,6 @@ services:
       - "8080:8080"
     deploy:
       replicas: 1
-      update_config:
-        order: stop-first          # start-first needs capacity and a free port for a second task
-        failure_action: rollback   # roll back automatically if an update fails
       # resources:                 # limits need Docker or root
       #   limits:
       #     memory: 128M
