@@ -4,6 +4,7 @@ an exit code.
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import sys
@@ -185,6 +186,7 @@ def main() -> NoReturn:
             complete_var=COMPLETE_VARIABLE,
             obj=Invocation(connect=partial(connect, timeout_seconds=COMPLETION_SECONDS)),
         )
+    gc.set_threshold(100_000)  # imports and parsers create many objects and little garbage
     install_interrupt_handler()
     live = sys.stderr.isatty()
     invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live, attended=os.isatty(0) and os.isatty(1))

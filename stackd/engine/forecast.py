@@ -17,11 +17,12 @@ import msgspec
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
+from stackd.engine.admit import admit
 from stackd.engine.admit.canary_inputs import JudgeCanary
 from stackd.engine.admit.data_inputs import (
     ReportSurvey,
 )
-from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Reply, ReportTasks, Wake
+from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Rejected, Reply, ReportTasks, Wake
 from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
@@ -39,7 +40,8 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.data_identity import (
     TargetSurvey,
 )
-from stackd.engine.state.dirty import PREVIEWS
+from stackd.engine.state.dirty import PREVIEWS, Dirty
+from stackd.engine.state.draft import drafting
 from stackd.engine.state.missing_volumes import open_restores
 from stackd.engine.state.model import Service, Stack, Task
 from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
@@ -401,6 +403,12 @@ def _task_events(before: View, transaction: Transaction) -> Iterator[tuple[Task,
         gone = before.tasks.get(key) if table == "tasks" else None
         if gone is not None and _runs(before, gone):
             yield gone, STOPPED
+
+
+def is_admitted(store: Store, inputs: Sequence[Input]) -> bool:
+    """Return True if none of the commands would be refused. No task is planned, and `store` stays as it is."""
+    with drafting(store.view, store.view.now, _CountedEntropy(b"version %d" % store.view.version)) as draft:
+        return not any(isinstance(admit(draft, Dirty(), one), Rejected) for one in inputs)
 
 
 def forecast(

@@ -108,15 +108,15 @@ class Mapping(Node):
     marked: dict[str, Scalar] = field(default_factory=dict)
 
 
-def plain(node: Node) -> Any:
-    """Convert a YAML tree to plain Python data, for sections that stackd does not interpret."""
+def plain(node: Node, *, as_written: bool = False) -> Any:
+    """Convert a YAML tree to plain Python data. With `as_written`, it has the variables that were since interpolated."""
     match node:
         case Mapping():
-            return {name: plain(entry.value) for name, entry in node.entries.items()}
+            return {name: plain(entry.value, as_written=as_written) for name, entry in node.entries.items()}
         case Sequence():
-            return [plain(item) for item in node.items]
+            return [plain(item, as_written=as_written) for item in node.items]
         case Scalar():
-            return node.value
+            return node.written if as_written and node.interpolated else node.value
         case _:
             return None
 

@@ -60,7 +60,7 @@ class SourceMap:
         ancestor, or return None if not even the first key exists.
         """
         found = self._lookup(path)
-        return None if found is None or found.node in self._roots() else found.position()
+        return None if found is None or found.node in self.roots() else found.position()
 
     def scalar(self, path: str) -> Scalar | None:
         """Return the scalar that is written at exactly this key path, if there is one."""
@@ -74,14 +74,14 @@ class SourceMap:
 
     def start(self) -> Position | None:
         """Return the position of the start of the first stack file, for errors about a key that is missing from all files."""
-        roots = self._roots()
+        roots = self.roots()
         return roots[0].position() if roots else None
 
     def texts(self) -> list[SourceText]:
         """Return the text of each file that the stack was made from, including those that it includes or extends."""
         return list(dict.fromkeys(node.source for _, node in self._layers))
 
-    def _roots(self) -> list[Node]:
+    def roots(self) -> list[Node]:
         return [node for prefix, node in self._layers if not prefix]
 
     def _lookup(self, path: str) -> _Match | None:

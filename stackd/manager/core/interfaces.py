@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, ParamSpec, Protocol, TypeVar
 
 from stackd.base.ids import BlobDigest
 from stackd.engine.admit.inputs import Input, Reply
-from stackd.raft.sealing import Sealer
-from stackd.security.keys import Purpose
+
+if TYPE_CHECKING:
+    from stackd.raft.sealing import Sealer
+    from stackd.security.keys import Purpose
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import Duration
 from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Input, PutSource, Rejected, StageContent, SuspendSource
-from stackd.engine.forecast import forecast
+from stackd.engine.forecast import forecast, is_admitted
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.deploy.staging import PreparedStacks
@@ -38,7 +38,7 @@ def approved_copy(store: Store, source: str, commit: str) -> Store:
 
 
 def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployRevision) -> dict[str, Rejected]:
-    """Return the refusal of each stack in `command` that can't be deployed along with the others. `copy` is modified.
+    """Return the refusal of each stack in `command` that can't be deployed along with the others. `copy` may change.
 
     A stack may need the network of a later one, so refused stacks are tried again as long as others succeed.
     """
@@ -47,9 +47,10 @@ def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployRevisio
         (reply,) = forecast(copy, (given,), copy.view.now, ahead=False).replies
         return reply if isinstance(reply, Rejected) else None
 
-    refusal(StageContent(specs=prepared.specs, blobs=prepared.blobs))
-    if refusal(command) is None:
+    stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
+    if is_admitted(copy, (stage, command)):
         return {}
+    refusal(stage)
     refusal(replace(command, stacks=()))  # the removals free names and ports
     waiting = command.stacks
     while True:

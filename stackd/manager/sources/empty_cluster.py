@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.ids import BlobDigest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import Instant
 from stackd.engine.admit import inputs
@@ -25,8 +26,6 @@ from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
-from stackd.security.keys import RootKey
-from stackd.security.sops.secret_value import check_encrypted
 from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted import split_key
@@ -40,11 +39,21 @@ _SOURCE, _COMMIT = "(checkout)", "HEAD"
 _CONTENT = b"unknown"
 
 
+class _NoKey:
+    """Leaves secrets unencrypted, because the state is never stored or shown. Implements `SecretSealer`."""
+
+    def secret_digest(self, data: bytes) -> BlobDigest:
+        return blob_digest(b"secret " + data)
+
+    def seal_blob(self, data: bytes, digest: BlobDigest) -> bytes:
+        return data
+
+
 class EmptyCluster:
     """A new cluster without nodes, and with one git source."""
 
     def __init__(self, now: Instant) -> None:
-        self._store, self._key = Store(), RootKey.generate()
+        self._store, self._key = Store(), _NoKey()
         self._source = Source(name=_SOURCE, kind=SourceKind.GIT, location="/", manages_cluster=True, needs_approval=True)
         authority = CertificateAuthority(
             cluster="", root_pem=b"", issuer="", sealed_key=b"", sealed_secrets=b"", created_at=now
@@ -64,8 +73,9 @@ class EmptyCluster:
     def declare(self, file: ClusterFile) -> list[Problem]:
         """Apply the valid entries of a cluster file, and return the errors of the others and any warnings."""
         from stackd.manager.sources.cluster_file import draft, stand_ins  # lazy import: it brings most of the manager
+        from stackd.security.keys import RootKey
 
-        problems = list(stand_ins.undeclared_warnings(file))
+        key, problems = RootKey.generate(), list(stand_ins.undeclared_warnings(file))
         try:
             entries = stand_ins.without_secrets(file)
         except SpecErrors as error:
@@ -73,7 +83,7 @@ class EmptyCluster:
         while True:  # the cluster stops at the first entry that it refuses
             completed = dataclasses.replace(file, entries=stand_ins.with_referenced(entries))
             try:
-                self._store = draft.draft_cluster(self._store, self._key, self._source, _COMMIT, completed).after
+                self._store = draft.draft_cluster(self._store, key, self._source, _COMMIT, completed).after
                 return problems
             except SpecErrors as error:
                 problems += error.problems
@@ -135,6 +145,8 @@ def _without_secrets(stack: StackSpec) -> StackSpec:
 
 def _damaged_secrets(stack: StackSpec) -> Iterator[Problem]:
     for secret in (one for one in stack.secrets if one.encrypted):
+        from stackd.security.sops.secret_value import check_encrypted  # lazy import: most stacks need no cryptography
+
         path, value = split_key(secret.encrypted)
         try:
             check_encrypted(secret.data, path, value)

@@ -27,7 +27,7 @@ from stackd.spec.cron import next_times
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.report import format_problems, format_summarized, problem_record
-from stackd.spec.schema_check import editor_warnings
+from stackd.spec.schema_check import editor_warnings, stack_editor_warnings
 
 
 @click.command(
@@ -112,8 +112,7 @@ def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment
     for stack in stacks:
         yield from stack.unsupported_keys()
         yield from cluster.refusals([stack], environment).values()
-    for file, text in {one.file: one.text for stack in stacks for one in stack.sources.texts()}.items():
-        yield from editor_warnings("stack", text.encode(), file)
+    yield from stack_editor_warnings(stacks)
 
 
 def _environments(selection: StackSelection) -> list[str]:
