@@ -126,6 +126,8 @@ class TaskStatus(Record, tag="task-status"):
     """The named volumes that its node didn't have before."""
     missing_ports: Annotated[tuple[int, ...], since(8)] = ()
     """The ports on which a STARTING task must still listen, once it has waited for a few seconds."""
+    mismatched_volumes: Annotated[tuple[str, ...], since(8)] = ()
+    """The volumes that its node already had with other `driver_opts`."""
 
     @property
     def has_failed(self) -> bool:
