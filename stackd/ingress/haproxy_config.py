@@ -244,8 +244,6 @@ frontend wait from abandonable
   http-request disable-l7-retry if !{{ method GET HEAD OPTIONS }}
 lua: http-request lua.wait {waiting_limits}
   http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
-  # Behind an unread body, the end of the connection can't be seen here.
-  http-request deny deny_status 503 if {{ unique-id,in_table({waiting}) }} {{ unique-id,table_conn_cur({waiting}) eq 0 }}
   use_backend %[var(txn.route),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
 {{ var(txn.route),map_str({folder}/{canary_map}) -m found }}
   use_backend %[var(txn.route)]

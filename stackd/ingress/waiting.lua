@@ -5,7 +5,7 @@ local targets = Map.new(os.getenv("STACKD_PROXY_DIR") .. "/targets.map", Map._st
 
 local WAITING = "waiting"
 local POLL_MS = 50
-local ABANDONED_MS = 500 -- HAProxy ends an action without notice when its client leaves, so places expire
+local ABANDONED_MS = 500 -- HAProxy may end an action without notice when its client leaves, so places expire
 local REPORT_MS = 5000 -- the time for managers to learn that an unreachable task has crashed
 
 local places, counts, total, swept_at = {}, {}, 0, 0
@@ -45,19 +45,33 @@ local function find_backend(target)
   local entry = targets:lookup(target)
   if entry == nil or entry == WAITING then return entry end
   local backend = entry:match("^[^|]*")
-  if core.backends[backend]:get_stats().act > 0 then return backend end
+  if core.backends[backend]:get_stats().act > 0 then
+    outages[backend] = nil
+    return backend
+  end
   if not outages[backend] or outages[backend].entry ~= entry then outages[backend] = { entry = entry, since = now_ms() } end
   return now_ms() - outages[backend].since < REPORT_MS and WAITING or nil
 end
 
+-- Fetches return numbers or booleans, depending on HAProxy's version.
+local function is_true(value)
+  return value == 1 or value == true
+end
+
+-- Ask the backend WAITING, which has the client's connection. Its end can't be seen from here behind an unread body.
+local function has_left(txn, ticket)
+  return is_true(txn.c:in_table(ticket, WAITING)) and txn.c:table_conn_cur(ticket, WAITING) == 0
+end
+
 core.register_action("wait", { "http-req" }, function(txn, seconds, per_route, in_all)
-  local target, start, timeout = txn.f:fc_pp_unique_id():match("^(%x+)|(%d+)|(.*)$")
+  local ticket = txn.f:fc_pp_unique_id()
+  local target, start, timeout = ticket:match("^(%x+)|(%d+)|(.*)$")
   local place, deadline = { target = target }, tonumber(start) + tonumber(seconds) * 1000
   if tonumber(timeout) then txn:set_var("txn.timeout", tonumber(timeout)) end
-  while now_ms() < deadline do
+  while now_ms() < deadline and not has_left(txn, ticket) do
     local backend = find_backend(target)
     -- A replaced process learns of no new task. Its backend WAITING leads to its successor.
-    if backend and (backend ~= WAITING or txn.f:stopping() == 1 or txn.f:stopping() == true) then
+    if backend and (backend ~= WAITING or is_true(txn.f:stopping())) then
       txn:set_var("txn.route", backend)
       break
     end

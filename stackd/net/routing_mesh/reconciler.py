@@ -133,8 +133,10 @@ class RoutingMeshReconciler:
         return self._thread.barrier()
 
     def close(self) -> None:
-        """Stop the reconciler and leave the kernel state unchanged."""
+        """Stop the reconciler and keep forwarding. Clients stop waiting, because nothing else would end that."""
         self._thread.close()
+        if self.desired.waiting:
+            self._let_wait(())
         if self._nft is not None:
             self._nft.close()
             self._nft = None

@@ -26,7 +26,8 @@ SLOW_SERVER = "import time; time.sleep(1)" + SERVER.replace(
 """Starts slowly, and crashes at a DELETE request."""
 
 NEIGHBOUR = """
-import time, urllib.request
+import socket, time, urllib.request
+while socket.socket().connect_ex(("web", 8000)): time.sleep(0.1)
 while True:
     try: print(urllib.request.urlopen("http://web:8000", timeout=40).read().split()[1].decode(), flush=True)
     except OSError as error: print("failed", error, flush=True)
@@ -44,17 +45,12 @@ services:
     command: [python3, -c, {json.dumps(SLOW_SERVER.replace("*seen", "*map(str, seen)"))}]
     environment: {{NODE: {node}, RELEASE: {release}}}
     ports: ["8080:8000"]
-    healthcheck:
-      test: [CMD, python3, -Sc, "import _socket; _socket.socket().connect(('127.0.0.1', 8000))"]
-      interval: 2s
-      retries: 9
     x-stackd: {{route: [{{host: plain.test, port: 8000, tls: off}}]}}
-    deploy: {{placement: {{constraints: [node.hostname == {node}]}}, update_config: {{monitor: 100ms}}}}
+    deploy: {{placement: {{constraints: [node.hostname == {node}]}}, update_config: {{monitor: 1s}}}}
   neighbour:
     image: {IMAGE}
     command: [python3, -c, {json.dumps(NEIGHBOUR)}]
     stop_grace_period: 0s
-    depends_on: {{web: {{condition: service_healthy}}}}
     deploy: {{mode: global, update_config: {{monitor: 100ms}}}}
 """
 
@@ -97,4 +93,4 @@ def test_no_client_fails_while_the_only_task_is_replaced_on_either_executor(tmp_
 
         run_cli(leader, "stop", "shop")
         assert "503" in fetch(cluster, 0, "http://plain.test/")
-        assert fetch(cluster, 0, f"http://{addresses[0]}:8080/", "-w", "%{exitcode}") == "7"
+        assert fetch(cluster, 0, "http://plain.test/", "--connect-to", f"::{addresses[0]}:8080", "-w", "%{exitcode}") == "7"

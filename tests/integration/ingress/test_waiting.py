@@ -89,6 +89,25 @@ def test_task_that_stays_unreachable_is_waited_for_only_at_first(proxy) -> None:
     assert [proxy.get("a.test/", "-m", seconds).status for seconds in ("20", "3")] == [503, 503]
 
 
+def test_websocket_that_has_waited_carries_data(proxy) -> None:
+    proxy.serve(waiting(secure=False))
+    upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-"
+    with (
+        proxy.inside(lambda: socket.create_server((TASK.address, 9100))) as listener,
+        proxy.inside(lambda: socket.create_connection(("127.0.0.1", 80), 30)) as client,
+    ):
+        client.sendall(b"GET / HTTP/1.1\r\nHost: a.test\r\n%bKey: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n" % upgrade)
+        until_waiting(proxy, 1)
+        proxy.serve(a_route("a.test", port=9100, secure=False))
+        while not (task := listener.accept()[0]).recv(4096):  # a health check
+            task.close()
+        with task:
+            task.sendall(b"HTTP/1.1 101 Switching\r\n%bAccept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n" % upgrade)
+            assert b" 101 " in client.recv(4096)
+            client.sendall(b"frame")
+            assert task.recv(99) == b"frame"
+
+
 def test_access_is_checked_before_the_wait_and_a_failed_service_ends_it(proxy, clients) -> None:
     proxy.serve(waiting(), waiting("a.test/admin", Rules(basic_auth=BasicAuth())))
     assert [proxy.get(f"a.test{path}", "-m", "10").status for path in ("/admin", "//admin")] == [401, 401]
@@ -110,6 +129,7 @@ def test_requests_wait_for_their_authentication_service(proxy, clients) -> None:
 def test_waiting_is_bounded_for_each_route_and_in_all_and_other_routes_are_served(proxy, clients, monkeypatch) -> None:
     monkeypatch.setattr(haproxy_config, "WAITING_PER_ROUTE", 2)
     monkeypatch.setattr(haproxy_config, "WAITING_IN_ALL", 3)
+    monkeypatch.setattr(haproxy_config, "WAIT_SECONDS", 300)
     proxy.serve(waiting(), waiting("b.test"), a_route("c.test", service="other"))
     for _ in range(3):  # the places of clients that have left become free
         until(lambda: proxy.get("a.test/", "-m", "0.3").status == 0)
