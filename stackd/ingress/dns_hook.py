@@ -19,7 +19,7 @@ HOOK_TIMEOUT_SECONDS = 300.0
 all name servers.
 """
 
-_MAX_OUTPUT_CHARS = 300
+_MAX_OUTPUT_CHARS = 600
 
 
 class HookFailed(StackdError):

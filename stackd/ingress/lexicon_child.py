@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import argparse
 import difflib
+import io
 import json
 import logging
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from importlib.util import find_spec
 from typing import Any
+from urllib.parse import quote_plus
 
 import dns.resolver
 from lexicon._private.discovery import find_providers, load_provider_module  # the public client can't list options
@@ -25,15 +28,21 @@ def _provider_class(name: str) -> Any:
     if name not in known:
         similar = ["ddns"] if name == "rfc2136" else difflib.get_close_matches(name, known, cutoff=0.3)
         sys.exit(f"there is no such provider; similar names: {', '.join(similar) or 'none'}")
+    if not known[name] and find_spec("pip") is None:
+        sys.exit("it needs packages that this installation lacks; use `stackd cluster update --acme-hook PROGRAM` instead")
     if not known[name]:
         sys.exit(f"it needs more packages; run `{sys.executable} -m pip install 'dns-lexicon[{name}]'` on every manager")
     return load_provider_module(name).Provider
 
 
-def _with_defaults(provider_class: Any, options: Mapping[str, str]) -> dict[str, Any]:
+def _parser(provider_class: Any) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser()
     provider_class.configure_parser(parser)
-    defaults = vars(parser.parse_args([]))
+    return parser
+
+
+def _with_defaults(provider_class: Any, options: Mapping[str, str]) -> dict[str, Any]:
+    defaults = vars(_parser(provider_class).parse_args([]))
     if options.keys() - {*defaults, *_COMMON_OPTIONS}:  # a mistyped line may have a token where its name belongs
         sys.exit(f"the secret has an unknown option; the options are {', '.join((*defaults, *_COMMON_OPTIONS))}")
     if not options.get("ttl", "0").isdecimal():
@@ -42,8 +51,7 @@ def _with_defaults(provider_class: Any, options: Mapping[str, str]) -> dict[str,
     return {**defaults, **options, **flags}
 
 
-def _edit(name: str, options: Mapping[str, str], arguments: Sequence[str]) -> None:
-    provider_class = _provider_class(name)
+def _edit(name: str, provider_class: Any, options: Mapping[str, str], arguments: Sequence[str]) -> None:
     own = _with_defaults(provider_class, options)
     if not arguments:
         return
@@ -56,7 +64,7 @@ def _edit(name: str, options: Mapping[str, str], arguments: Sequence[str]) -> No
     try:
         edit = provider.create_record if action == "present" else provider.delete_record
         if edit(rtype="TXT", name=record, content=text) is False:
-            sys.exit(f"the provider refused to change {record}")
+            raise RuntimeError(f"the provider refused to change {record}")
     finally:
         provider.cleanup()
 
@@ -64,17 +72,37 @@ def _edit(name: str, options: Mapping[str, str], arguments: Sequence[str]) -> No
 def without_credentials(message: str, options: Mapping[str, str]) -> str:
     """Return an error in one line that viewers may see. Some providers put their token into the URL, which errors quote."""
     for value in sorted((value for name, value in options.items() if value and name not in _COMMON_OPTIONS), key=len)[::-1]:
-        message = message.replace(value, "***")
+        message = message.replace(value, "***").replace(quote_plus(value), "***")
     return " ".join(re.sub(r"\?\S+", "", message).split())
+
+
+def _explanations(error: BaseException | None) -> Iterator[str]:
+    """Yield an error and those that led to it, each with the body of the HTTP response that caused it."""
+    while error is not None:
+        yield from filter(None, (type(error).__name__, str(error), getattr(getattr(error, "response", None), "text", "")))
+        error = error.__cause__ or error.__context__
+
+
+def _doubts(provider_class: Any, options: Mapping[str, str]) -> Iterator[str]:
+    """Yield likely mistakes in the options. They only explain a failure: a provider may accept more than it declares."""
+    declared = {one.dest: one.choices for one in _parser(provider_class)._actions}
+    if (logins := [name for name in declared if name.startswith("auth_")]) and options.keys().isdisjoint(logins):
+        yield f"the secret has none of {', '.join(logins)}"
+    for name, value in options.items():
+        if (choices := declared.get(name)) and value not in choices:
+            yield f"{name} is not one of {', '.join(map(str, choices))}"
 
 
 def main() -> None:
     name, options, arguments = json.load(sys.stdin)
-    logging.disable()
+    logged = io.StringIO()  # some providers only log why they fail
+    logging.basicConfig(stream=logged, level=logging.ERROR, format="%(message)s")
+    provider_class = _provider_class(name)
     try:
-        _edit(name, options, arguments)
+        _edit(name, provider_class, options, arguments)
     except Exception as error:  # each provider raises its own
-        sys.exit(without_credentials(f"{type(error).__name__}: {error}", options))
+        cause = ": ".join((*_explanations(error), *logged.getvalue().splitlines()[:1]))
+        sys.exit("; ".join((*_doubts(provider_class, options), without_credentials(cause, options))))
 
 
 if __name__ == "__main__":

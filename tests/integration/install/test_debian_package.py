@@ -9,6 +9,7 @@ import pytest
 from stackd.util.build_commit import build_commit
 from tests.manual.pages import Page
 from tests.support.hosts.debian_tree import DebianTree
+from tests.support.servers.route53 import OPTIONS, route53
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "debootstrap"), pytest.mark.timeout(1800)]
 
@@ -52,6 +53,10 @@ def test_package_installs_beside_docker_ce_and_a_purge_leaves_only_the_data(debi
     debian.run("for program in git gpg haproxy nft restic ssh; do command -v $program; done")
     assert "linux-image" not in debian.run("dpkg --get-selections")
     debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
+    with route53() as server:
+        request = json.dumps(["route53", OPTIONS, ["present", "_acme-challenge.example.com", "proof"]])
+        debian.run(f"/usr/lib/stackd/bin/python3 -I -m stackd.ingress.lexicon_child <<<'{request}'", **server.environment)
+        assert "proof" in server.record
     debian.run("cd /tmp; stackd new web; stackd validate -f web", PYTHONHOME="/nonexistent")
     version = json.loads(debian.run("stackd version -o json"))
     assert version["commit"] == build_commit()

@@ -9,6 +9,7 @@ import pytest
 from stackd.ingress import dns_provider
 from stackd.ingress.dns_hook import HookFailed
 from stackd.ingress.lexicon_child import without_credentials
+from tests.support.servers.route53 import OPTIONS, REFUSAL, route53
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -34,3 +35,39 @@ def test_mistake_is_named_without_quoting_the_secret(provider: str, credentials:
 def test_error_of_a_provider_shows_no_token() -> None:
     error = "403 for https://dns.test/update?token=a%2Bb\nwrong token a+b"
     assert without_credentials(error, {"auth_token": "a+b"}) == "403 for https://dns.test/update wrong token ***"
+
+
+@pytest.fixture
+def server(monkeypatch):
+    with route53() as server:
+        for name, value in server.environment.items():
+            monkeypatch.setenv(name, value)
+        yield server
+
+
+def edit(provider: str, action: str, **options: str) -> None:
+    lines = "".join(f"{name}={value}\n" for name, value in options.items())
+    asyncio.run(dns_provider.run(provider, lines.encode(), action, "_acme-challenge.example.com", "proof"))
+
+
+def test_route53_gets_and_loses_the_record_and_its_refusal_is_explained(server) -> None:
+    edit("route53", "present", **OPTIONS)
+    assert ("<Name>_acme-challenge.example.com.<" in server.record, '"proof"' in server.record) == (True, True)
+    edit("route53", "cleanup", **OPTIONS)
+    assert server.record == ""
+    server.is_read_only = True
+    with pytest.raises(HookFailed, match=REFUSAL):
+        edit("route53", "present", **OPTIONS)
+
+
+def test_http_error_keeps_the_body_of_the_response(server) -> None:
+    with pytest.raises(HookFailed, match=f"403.*{REFUSAL}"):
+        edit("powerdns", "present", auth_token="hunter2", pdns_server=server.url, zone="example.com")
+
+
+@pytest.mark.parametrize(
+    ("options", "doubt"), [({}, "has none of auth_entrypoint"), ({"auth_entrypoint": "eu"}, "one of ovh-eu")]
+)
+def test_failure_names_the_likely_mistake_in_the_options(options, doubt) -> None:
+    with pytest.raises(HookFailed, match=doubt):
+        edit("ovh", "present", zone="example.com", **options)
