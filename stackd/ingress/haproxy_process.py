@@ -1,7 +1,7 @@
 """Starting, replacing and stopping the HAProxy process.
 
-A new process starts with all routes, tasks and certificates in place. When it replaces another, which happens after an upgrade
-or a change of the header limit, it takes over the listening sockets, and the old one finishes its requests.
+A new process starts with all routes, tasks and certificates in place. When it replaces another, as after an update of stackd,
+HAProxy or a library, it takes over the listening sockets, and the old one finishes its requests.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import re
 import shutil
 import signal
 import socket
@@ -34,6 +35,8 @@ STOP_TIMEOUT_SECONDS = 5.0
 
 BACKLOG = 4096
 
+OLDEST_VERSION = 2, 6
+
 MAX_LOG_BYTES = 1024 * 1024
 """Size at which HAProxy's own messages are rotated. They are kept in memory, and each abandoned wait adds one."""
 
@@ -47,9 +50,19 @@ def find_haproxy() -> str | None:
     return shutil.which("haproxy", path=os.environ.get("PATH", "") + _PATH)
 
 
+def haproxy_version(program: str) -> tuple[int, ...]:
+    """Return an HAProxy's version, such as (2, 6, 12), or () if it reports none."""
+    found = re.search(rb"version (\d+(?:\.\d+)+)", _build_report(program))
+    return tuple(map(int, found[1].split(b"."))) if found else ()
+
+
 def supports_lua(program: str) -> bool:
     """Return True if this HAProxy was built with Lua."""
-    return b"+LUA" in subprocess.run([program, "-vv"], capture_output=True, check=False).stdout
+    return b"+LUA" in _build_report(program)
+
+
+def _build_report(program: str) -> bytes:
+    return subprocess.run([program, "-vv"], capture_output=True, check=False).stdout
 
 
 def listen(port: int, port_owner: Callable[[int], str]) -> list[socket.socket]:

@@ -38,6 +38,7 @@ from stackd.ingress.haproxy_tables import plan_tables
 from stackd.ingress.passwords import PasswordVerifier
 from stackd.ingress.traffic import TrafficMeter
 from stackd.util.reconciler import ReconcilerThread
+from stackd.util.replaced_code import find_replaced_code
 from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
@@ -54,6 +55,9 @@ each check.
 
 CANARY_CHECK_SECONDS = 0.2
 """Interval at which the responses of a canary are counted and reported. Clients get a bad canary's errors until then."""
+
+UPDATE_RETRY_SECONDS = 30.0
+"""Delay before an updated HAProxy that failed to start is tried again."""
 
 NAMESPACE = "namespace"
 """Name of the file, in HAProxy's state directory, on which its network namespace is bind-mounted."""
@@ -113,7 +117,8 @@ class IngressReconciler:
         self._apply_seconds = LatencyWindow()
         self._has_removed_orphans = False
         self._checked_at = 0.0
-        self._route_failure = ""
+        self._route_failure = self._update_failure = ""
+        self._update_at = 0.0
         self._drain_backoff = Backoff(DRAIN_CHECK_SECONDS, CHECK_INTERVAL_SECONDS)
         self._runtime: HaproxyRuntime | None = None
         self._children: list[subprocess.Popen[bytes]] = []
@@ -194,7 +199,7 @@ class IngressReconciler:
             else:
                 warning = self._apply(self.desired, self.desired.ports, has_changed=has_changed, is_check=is_check)
         except (OSError, StackdError) as error:
-            warning = error.message if isinstance(error, StackdError) else error.strerror or str(error)
+            warning = _cause(error)
             self._runtime = None  # read HAProxy's state again on the next pass
         except Exception:
             log.exception("failed to reconcile the ingress proxy")
@@ -236,7 +241,7 @@ class IngressReconciler:
             self._runtime.remove_drained()
         if desired.settings.trusted_proxies and not self._has_lua:
             return "trusted proxies need an HAProxy that was built with Lua"
-        return self._route_failure
+        return self._route_failure or self._update_failure
 
     def _find_or_start(self, program: str, folder: Path, options: ProxyOptions) -> bool:
         """Reuse the running HAProxy if it has the right configuration and ports, and otherwise start a new one. Return True if
@@ -259,10 +264,27 @@ class IngressReconciler:
         is_attached = "Pid" in info and _is_in_namespace(info["Pid"], folder / NAMESPACE)
         if not is_attached or info.get("description") != config_description(options):
             self._start(program, folder, options, replaced=int(info["Pid"]) if is_attached else 0)
-            is_known = False
+            is_known, self._update_failure = False, ""
+        elif self._replace_if_outdated(program, folder, options, int(info["Pid"])):
+            is_known, self._update_failure = False, ""
         runtime.read(chains=not is_known)
         self._runtime = runtime
         return not is_known
+
+    def _replace_if_outdated(self, program: str, folder: Path, options: ProxyOptions, pid: int) -> bool:
+        """Replace an HAProxy whose program or libraries were updated, and return True if that was done. If the new one doesn't
+        start, as in the middle of an update, the old one stays and keeps getting changes.
+        """
+        if time.monotonic() < self._update_at or not (path := find_replaced_code(pid)):
+            return False
+        try:
+            self._start(program, folder, options, replaced=pid)
+        except (OSError, StackdError) as error:
+            self._update_at = time.monotonic() + UPDATE_RETRY_SECONDS
+            self._update_failure = f"the proxy still serves its routes with the outdated {path}: {_cause(error)}"
+            return False
+        log.info("replaced the ingress proxy after an update: file=%s", path)
+        return True
 
     def _start(self, program: str, folder: Path, options: ProxyOptions, replaced: int) -> None:
         """Start HAProxy with the desired routes, and then retire the process `replaced`, unless that is 0. Raises StackdError
@@ -313,6 +335,10 @@ class IngressReconciler:
         if self._verifier is not None:
             self._verifier.close()
             self._verifier = None
+
+
+def _cause(error: OSError | StackdError) -> str:
+    return error.message if isinstance(error, StackdError) else error.strerror or str(error)
 
 
 def _is_in_namespace(pid: str, namespace: Path) -> bool:
