@@ -7,6 +7,7 @@ from tests.vm.lab import run_in_task, service_on
 
 
 def test_install_guide_gives_a_docker_node_that_passes_doctor(lab, worker):
+    worker.run("systemctl disable --now haproxy")  # as the guide and `doctor` advise
     checks = {check["name"]: check for check in json.loads(worker.run("stackd doctor -o json"))["items"]}
     assert {name for name, check in checks.items() if check["level"] != "ok"} <= {"clock"}, checks
     assert "tasks run as containers" in checks["docker"]["message"]

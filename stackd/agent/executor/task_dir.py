@@ -101,6 +101,8 @@ class TaskRecord(Record):
     engine: EngineRecord | None = None
     is_confined: bool = False
     """False for a task from before 1.2, until `process.older_tasks` has given it a cgroup and its rank."""
+    version: str = ""
+    """The version of stackd whose code the task's monitor runs, or "" before 1.2."""
 
 
 _decode_record = decoder(TaskRecord).decode

@@ -15,6 +15,7 @@ from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, Por
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.daemon.doctor.network_checks import check_firewall
 from stackd.gitops.git import check_version
+from stackd.ingress.haproxy_process import OLDEST_VERSION
 
 GIGABYTE = 1_000_000_000
 LOW_DISK_BYTES = 2 * GIGABYTE
@@ -52,6 +53,8 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
         _processes(facts),
         _git(facts),
         _haproxy(facts),
+        *_system_haproxy(facts),
+        *_monitors(facts),
     )
 
 
@@ -323,13 +326,33 @@ def _git(facts: HostFacts) -> Finding:
 
 
 def _haproxy(facts: HostFacts) -> Finding:
-    """Report whether HAProxy is installed. This is never a warning: only nodes that run the HTTP ingress proxy need it, and
-    they report its absence themselves.
-    """
-    if facts.haproxy:
-        return _ok("haproxy", "installed: this node can be an entry node and route HTTP requests by host name")
-    text = f"not installed; only entry nodes need it: {_install(facts, 'haproxy', 'HAProxy')}"
-    return _ok("haproxy", text)
+    """Check HAProxy's version and features. Its absence is no warning: only entry nodes need it, and they report that."""
+    if not facts.haproxy:
+        return _ok("haproxy", f"not installed; only entry nodes need it: {_install(facts, 'haproxy', 'HAProxy')}")
+    version, oldest = (".".join(map(str, one)) for one in (facts.haproxy_version, OLDEST_VERSION))
+    if not version:
+        text = f"`{facts.haproxy} -vv` reports no version, so this node can't be an entry node"
+    elif facts.haproxy_version < OLDEST_VERSION:
+        text = f"version {version} is too old for an entry node"
+    elif not facts.haproxy_has_lua:
+        text = f"version {version} lacks Lua: routes with rules answer 503, and requests don't wait for a replaced task"
+    else:
+        return _ok("haproxy", f"version {version} is installed: this node can be an entry node and route requests by host name")
+    return Finding(name="haproxy", level=Level.WARNING, message=text, remedy=f"install HAProxy {oldest} or later, with Lua")
+
+
+def _system_haproxy(facts: HostFacts) -> Iterator[Finding]:
+    if facts.has_idle_haproxy:
+        text = "the system's haproxy.service is idle: it serves nothing and takes memory; stackd runs its own proxy"
+        remedy = _as_root(facts, "systemctl disable --now haproxy")
+        yield Finding(name="haproxy", level=Level.WARNING, message=text, remedy=remedy)
+
+
+def _monitors(facts: HostFacts) -> Iterator[Finding]:
+    if facts.old_monitors:
+        text = f"these tasks have old monitors, which updates don't reach: {', '.join(one.task for one in facts.old_monitors)}"
+        remedy = f"stackd restart {' '.join(sorted({one.service for one in facts.old_monitors}))}"
+        yield Finding(name="monitors", level=Level.WARNING, message=text, remedy=remedy)
 
 
 def _install(facts: HostFacts, package: str, name: str) -> str:

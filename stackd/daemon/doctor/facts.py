@@ -57,6 +57,14 @@ class PortConflict:
     holder: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class OldMonitor:
+    """A task whose monitor runs code from before an update."""
+
+    task: str
+    service: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
     """The information that `stackd doctor` collects about a host, as seen by the current user. Unknown values are None.
@@ -103,6 +111,10 @@ class HostFacts:
     processes: int = -1
     git: str = ""
     haproxy: str = ""
+    haproxy_version: tuple[int, ...] = ()
+    haproxy_has_lua: bool = True
+    has_idle_haproxy: bool = False
+    old_monitors: tuple[OldMonitor, ...] = ()
     ports_checked: int = 0
     taken_ports: tuple[PortConflict, ...] = ()
     interfaces: int = 0

@@ -28,10 +28,11 @@ from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.api.transport.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
+from stackd.daemon.doctor.process_probes import find_old_monitors, has_idle_haproxy
 from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
-from stackd.ingress.haproxy_process import find_haproxy
+from stackd.ingress.haproxy_process import find_haproxy, haproxy_version, supports_lua
 from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import read_ruleset
@@ -79,6 +80,7 @@ def probe_host(
     uses_docker = executor == "docker" or (not executor and engine is DockerState.ANSWERS)
     interfaces, faults = check_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
     obstacle, fix = _engine_networks(address, directory) if engine is DockerState.ANSWERS else ("", "")
+    haproxy, haproxy_release, has_lua = _haproxy()
     return HostFacts(
         root=root,
         system=system,
@@ -106,7 +108,11 @@ def probe_host(
         open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
         processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
         git=_git(),
-        haproxy=find_haproxy() or "",
+        haproxy=haproxy,
+        haproxy_version=haproxy_release,
+        haproxy_has_lua=has_lua,
+        has_idle_haproxy=has_idle_haproxy(),
+        old_monitors=find_old_monitors(data_dir),
         ports_checked=len(ports),
         taken_ports=tuple(
             PortConflict(port, describe_port_holder(port.protocol, port.number)) for port in ports if _is_in_use(port)
@@ -213,6 +219,15 @@ def _is_clock_synchronized() -> bool | None:
 def _nearest_directory(path: Path) -> Path:
     """Return `path` if it is a directory, or else its nearest existing ancestor."""
     return next(directory for directory in (path.absolute(), *path.absolute().parents) if directory.is_dir())
+
+
+def _haproxy() -> tuple[str, tuple[int, ...], bool]:
+    """Return HAProxy's path or "", its version, and True if it has Lua."""
+    program = find_haproxy() or ""
+    try:
+        return (program, haproxy_version(program), supports_lua(program)) if program else ("", (), False)
+    except OSError:
+        return program, (), False
 
 
 def _git() -> str:

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
+from stackd import __version__
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.aliases import service_names
@@ -178,6 +179,7 @@ def _record(
     task, spec = context.assignment, context.spec
     addresses = overlay_addresses(context) if CLUSTER_NETWORKS_FEATURE in node.features else {}
     return TaskRecord(
+        version=__version__,
         name=task.name,
         stack=task.stack,
         service=task.service,

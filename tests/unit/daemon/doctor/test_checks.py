@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 
 import pytest
 
+from stackd import __version__
+from stackd.agent.executor.monitor.identity import process_identity
+from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
 from stackd.daemon.doctor.checks import GIGABYTE, format_finding, run_checks, startup_findings
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
 from stackd.daemon.doctor.finding import Finding, Level
+from stackd.daemon.doctor.process_probes import find_old_monitors
 from stackd.net.firewall.commands import UFW, Firewall
 
 SERVER = HostFacts(
@@ -215,3 +220,26 @@ def test_missing_apparmor_parser_is_a_warning_unless_docker_runs_the_containers(
     finding = found(replace(BARE, apparmor_obstacle=obstacle), "apparmor")
     assert (finding.level, finding.remedy) == (Level.WARNING, "apt-get update && apt-get install apparmor")
     assert "apparmor" not in [one.name for one in run_checks(replace(SERVER, apparmor_obstacle=obstacle))]
+
+
+@pytest.mark.parametrize(
+    ("version", "has_lua", "level", "text"),
+    [
+        ((2, 6, 0), True, Level.OK, "2.6.0"),
+        ((2, 4, 24), True, Level.WARNING, "2.4.24 is too old"),
+        ((3, 0, 11), False, Level.WARNING, "lacks Lua"),
+        ((), False, Level.WARNING, "reports no version"),
+    ],
+)
+def test_doctor_checks_the_version_and_features_of_haproxy(version, has_lua, level, text) -> None:
+    finding = found(replace(SERVER, haproxy="/usr/sbin/haproxy", haproxy_version=version, haproxy_has_lua=has_lua), "haproxy")
+    assert (finding.level, text in finding.message) == (level, True)
+
+
+def test_doctor_names_the_running_tasks_that_another_version_has_started(tmp_path) -> None:
+    for name, version, runs in (("old", "", True), ("new", __version__, True), ("ended", "", False)):
+        (directory := TaskDirectory(tmp_path / "process/tasks" / name)).make()
+        directory.write_record(TaskRecord(name=f"shop_{name}.1", stack="shop", service=f"shop_{name}", version=version))
+        (directory.path / "monitor").write_text(process_identity(os.getpid()) * runs)
+    finding = found(replace(SERVER, old_monitors=find_old_monitors(tmp_path)), "monitors")
+    assert (finding.message.rpartition(": ")[2], finding.remedy) == ("shop_old.1", "stackd restart shop_old")
