@@ -6,7 +6,7 @@ from tests.vm.guest import eventually
 from tests.vm.lab import commands_in, run_in_task, service_on
 
 GUIDE = "getting-started/install.md"
-PROCESSES = "pgrep --ignore-ancestors -af '/usr/lib/stackd|httpd|/var/lib/stackd'"
+PROCESSES = "pgrep --ignore-ancestors -af '/usr/lib/stackd|httpd|/var/lib/stackd|/run/stackd/proxies'"
 LEFTOVERS = f"""
     {PROCESSES}
     ip -brief link | grep -E '^(stackd|sdwg)'

@@ -45,10 +45,14 @@ def orphans() -> Iterator[Path]:
     """Yield the directories of ingress proxies whose daemon's data directory no longer exists. No daemon would otherwise stop
     them.
     """
+    return (folder for folder, owner in proxies() if not owner.is_dir())
+
+
+def proxies() -> Iterator[tuple[Path, Path]]:
+    """Yield the directory of each ingress proxy on this host, with the state directory of its executor."""
     for folder in PROXIES_DIR.iterdir() if PROXIES_DIR.is_dir() else ():
         try:
-            if not Path((folder / OWNER_FILE).read_text()).is_dir():
-                yield folder
+            yield folder, Path((folder / OWNER_FILE).read_text())
         except OSError:
             continue  # the directory is being created or removed
 
