@@ -28,8 +28,8 @@ def requests_wait(view: View, service: Service) -> bool:
 
 
 def serves(view: View, task: Task) -> bool:
-    """Return True if a task leaves no client of its service anything to wait for."""
-    return takes_traffic(view, task)
+    """Return True if a task takes traffic on all the ports that it must serve."""
+    return takes_traffic(view, task) and not view.status_of(task.id).missing_ports
 
 
 def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.api.views import WarningView
 from stackd.base.time import Duration
 from stackd.engine.state.environments import DeployEnvironment
+from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.view import View
 from stackd.security.internal_ca import is_private_name
@@ -91,8 +92,9 @@ def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[Warni
             )
         routes = (route for row in after.services_of_stack(stack.name) if not row.removing for route in routes_of(after, row))
         for host in sorted({route.host for route in routes if has_acme and route.tls == TLS_AUTO}):
-            if not is_private_name(host) and after.certificates.get(host) is None:
+            if not is_private_name(host) and served_certificate(after, host) is None:
                 yield WarningView(
                     message=f"a certificate is ordered for {host}; one for each preview can exhaust the CA's rate limit",
-                    hint="store a wildcard certificate in a secret, and name that secret under the route's `tls`",
+                    hint=f"give a lasting stack a route for *.{host.partition('.')[2]}, whose wildcard certificate covers all "
+                    "previews; that needs `stackd cluster update --acme-dns PROVIDER`",
                 )

@@ -17,6 +17,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
+from stackd.engine.state.host_certificates import covering_wildcard, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
 from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -79,6 +80,7 @@ class _Backend(NamedTuple):
     node_id: NodeId
     address: str
     is_canary: bool
+    missing_ports: tuple[int, ...]
 
 
 class RouteTable:
@@ -137,7 +139,7 @@ class RouteTable:
                 case Service():
                     services.add(row.id)
                 case Certificate() | CertificateOrder() if row.host:
-                    changed.add(row.host)
+                    changed |= self._with_covered(row.host)
                 case Secret():
                     references_changed = True
                     changed |= {
@@ -162,7 +164,7 @@ class RouteTable:
             elif table == "services":
                 services.add(ServiceId(key))
             elif table in ("certificates", "name_orders"):
-                changed.add(key)
+                changed |= self._with_covered(key)
             references_changed |= table == "secrets"
         has_nodes = any(isinstance(row, Node | NodeStatus) for row in changes.puts) or any(
             t == "nodes" for t, _ in changes.deletes
@@ -185,6 +187,11 @@ class RouteTable:
         for task_id in tasks:
             changed |= self._update_task(task_id)
         return changed | {key for id in self._waiting.notice(changes) for key in self._keys_of.get(id, ())}
+
+    def _with_covered(self, name: str) -> set[str]:
+        """Return the host names that the certificate of `name` may serve."""
+        hosts = self._entries if name.startswith("*") else ()
+        return {name, *(host for host in hosts if covering_wildcard(self._view, host) == name)}
 
     def _without_port(self, tasks: Iterable[TaskId]) -> set[ServiceId]:
         """Return the services of these tasks that have a route without a port. That port may then come from the ports that a
@@ -250,8 +257,8 @@ class RouteTable:
             for _, one in self._entries.get(host, {}).values():
                 if given := custom_certificate(self._view, one.service, one.router.route, self._open_blob):
                     return given
-            row = self._view.certificates.get(host)
-            return self._open_blob(row.sealed_key, sealing_label(host)) + row.chain if row is not None else b""
+            row = served_certificate(self._view, host)
+            return self._open_blob(row.sealed_key, sealing_label(row.host)) + row.chain if row is not None else b""
         except StackdError as error:
             log.error("cannot use certificate: host=%s error=%s", host, error.message)
             return b""
@@ -265,8 +272,8 @@ class RouteTable:
         auth = site.auth
         if auth is not None and source.auth is not None:
             id = source.auth.service.id
-            auth = msgspec.structs.replace(auth, servers=self._servers(id, node_id), waits=id in self._waiting.ids)
-        servers = self._servers(source.service.id, node_id) if site.port else ()
+            auth = msgspec.structs.replace(auth, servers=self._servers(id, auth.port, node_id), waits=id in self._waiting.ids)
+        servers = self._servers(source.service.id, site.port, node_id) if site.port else ()
         if servers and (service := self._view.services.get(source.service.id)) is not None:
             servers = tuple(map(TaskListeners(self._view, service, source.router, site.port).complete, servers))
         waits = bool(site.port) and source.service.id in self._waiting.ids
@@ -282,11 +289,12 @@ class RouteTable:
         is_secure = any(entry.site.secure for entry in entries.values())
         return IngressRoute(host=host, path=slash + path, service=_NO_SERVICE, port=1, secure=is_secure)
 
-    def _servers(self, service: ServiceId, node_id: NodeId) -> tuple[RouteBackend, ...]:
+    def _servers(self, service: ServiceId, port: int, node_id: NodeId) -> tuple[RouteBackend, ...]:
         here = bool(self._nodes.get(node_id, ("", False))[0])
         return tuple(
             RouteBackend(task=task, address=backend.address, is_canary=backend.is_canary)
             for task, backend in sorted(self._backends.get(service, {}).items())
+            if port not in backend.missing_ports
             if backend.node_id == node_id or (here and self._nodes.get(backend.node_id, ("", False))[0])
         )
 
@@ -411,7 +419,8 @@ class RouteTable:
         attachment = next((one for one in task.attachments if self._proxy_endpoints.on(one.network)), None)
         if attachment is None:
             return None
-        return _Backend(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0], task.is_canary)
+        address = (attachment.v4 or attachment.v6).partition("/")[0]
+        return _Backend(task.node_id, address, task.is_canary, self._view.status_of(task.id).missing_ports)
 
 
 def _pieces(routes: Iterable[tuple[str, IngressRoute | None]]) -> Iterator[dict[str, IngressRoute | None]]:

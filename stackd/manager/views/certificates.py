@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
+from stackd.engine.state.host_certificates import is_near_expiry, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import dashboard_host, routes_of
 from stackd.engine.state.values import NodeState
@@ -33,26 +34,21 @@ def certificate_problems(view: View, now: Instant) -> Iterator[ProblemView]:
 
 def _host_name_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     hosts = {order.host for order in view.name_orders.values() if order.trouble}
-    hosts |= {one.host for one in view.certificates.values() if one.host and _is_near_expiry(one, now)}
+    hosts |= {one.host for one in view.certificates.values() if one.host and is_near_expiry(one, now)}
     if not hosts:
         return
     stacks = {route.host: one.stack for one in view.services.values() if not one.removing for route in routes_of(view, one)}
     for host in sorted(hosts & stacks.keys()):
-        yield _host_name_problem(host, stacks[host], view.certificates.get(host), view.name_orders.get(host), now)
+        yield _host_name_problem(host, stacks[host], served_certificate(view, host), view.name_orders.get(host), now)
     if (host := dashboard_host(view)) and host in hosts:
         problem = _host_name_problem(host, "", view.certificates.get(host), view.name_orders.get(host), now)
         yield problem if host in view.certificates else msgspec.structs.replace(problem, effect="the dashboard needs HTTPS")
 
 
-def _is_near_expiry(certificate: Certificate, now: Instant) -> bool:
-    """Return True if half of the time between a certificate's planned renewal and its expiry has passed."""
-    return now >= (certificate.renew_at + certificate.until) // 2
-
-
 def _host_name_problem(
     host: str, stack: str, certificate: Certificate | None, order: CertificateOrder | None, now: Instant
 ) -> ProblemView:
-    is_urgent = certificate is not None and _is_near_expiry(certificate, now)
+    is_urgent = certificate is not None and is_near_expiry(certificate, now)
     if certificate is None:
         what, effect = f"{host} has no certificate", "it is served over HTTP only"
     elif is_urgent:

@@ -8,6 +8,7 @@ from functools import partial
 from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
 from stackd.base.time import Instant
+from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Service
 from stackd.engine.state.routes import (
     cluster_middlewares,
@@ -77,7 +78,7 @@ def _route_view(
 ) -> NameView:
     route = resolved.router.route
     is_given = route.tls not in (TLS_AUTO, TLS_OFF)
-    certificate = view.certificates.get(route.host) if route.tls == TLS_AUTO else None
+    certificate = served_certificate(view, route.host) if route.tls == TLS_AUTO else None
     order = view.name_orders.get(route.host)
     has_https = certificate is not None or (is_given and route.host not in view.name_orders)
     lacking = _unserved_reason(view, resolved, winner)
