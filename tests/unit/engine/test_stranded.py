@@ -12,7 +12,17 @@ from stackd.engine.state.values import HOST_SHUTDOWN, NodeState
 from stackd.manager.networks.endpoints import takes_traffic
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.tasks import task_view
-from stackd.spec.stack import Mount, MountType, NetworkAttachment, NetworkSpec, Route, ServiceMode, UpdateOrder, WhenLost
+from stackd.spec.stack import (
+    Mount,
+    MountType,
+    NetworkAttachment,
+    NetworkSpec,
+    Route,
+    ServiceMode,
+    UpdateConfig,
+    UpdateOrder,
+    WhenLost,
+)
 from tests.support.builders.engine import QUICK, TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
 
 
@@ -180,9 +190,9 @@ def test_client_beside_a_database_is_not_replaced_while_only_their_daemon_is_sil
     cluster.until(lambda: cluster.health().converged)
 
 
-def hang(cluster):
+def hang(cluster, state=NodeState.DOWN):
     cluster.alive.discard("node1")
-    cluster.submit(ReportNode(id="node1", state=NodeState.DOWN, host_answers=True))
+    cluster.submit(ReportNode(id="node1", state=state, host_answers=state is NodeState.DOWN))
 
 
 ENDS_OF_A_HANG = [
@@ -196,7 +206,8 @@ ENDS_OF_A_HANG = [
 @pytest.mark.parametrize("is_prepared", [False, True])
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
 @pytest.mark.parametrize("order", UpdateOrder)
-def test_release_waits_for_the_daemon_of_its_database(order, mode, is_prepared, end):
+@pytest.mark.parametrize("state", [NodeState.DOWN, NodeState.DISCONNECTED])
+def test_release_waits_for_the_daemon_of_its_database(order, mode, is_prepared, end, state):
     cluster, networks = ToyCluster(2), (NetworkAttachment(network="shop_back"),)
 
     def release(image):
@@ -212,7 +223,7 @@ def test_release_waits_for_the_daemon_of_its_database(order, mode, is_prepared, 
     cluster.settle()
     if is_prepared:
         release("v2")
-    hang(cluster)
+    hang(cluster, state)
     release("v2")
     cluster.rounds(10)
     cluster.rounds(2, DAY)
@@ -225,14 +236,20 @@ def test_release_waits_for_the_daemon_of_its_database(order, mode, is_prepared, 
 
 
 @pytest.mark.parametrize("end", ENDS_OF_A_HANG)
-def test_release_of_a_routed_service_waits_for_the_daemon_of_an_entry_node(end):
+@pytest.mark.parametrize("state", [NodeState.DOWN, NodeState.DISCONNECTED, NodeState.UNKNOWN])
+@pytest.mark.parametrize("is_running", [False, True])
+def test_release_of_a_routed_service_waits_for_the_daemon_of_an_entry_node(end, state, is_running):
     cluster = ToyCluster(0)
     cluster.join(1, labels={"stackd.entry": "on"})
     cluster.join(2)
     wanted, there = settings(routes=(Route(host="shop.example.org", port=80),)), on("node.hostname==host2")
     cluster.run(a_spec(placement=there), wanted)
     cluster.settle()
-    hang(cluster)
+    if is_running:
+        wanted = replace(wanted, update=UpdateConfig(order=UpdateOrder.START_FIRST))
+        cluster.run(a_spec("v2", placement=there), wanted)
+        cluster.until(lambda: "v2" in cluster.images())
+    hang(cluster, state)
     cluster.run(a_spec("v2", placement=there), wanted)
     cluster.rounds(10)
     assert cluster.images() == ["v1"]
