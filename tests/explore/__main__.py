@@ -13,14 +13,14 @@ import logging
 import os
 import sys
 from collections import Counter, defaultdict
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from stackd.cli.main import cli
 from tests.explore import twins
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import reports_of
-from tests.explore.search import Search, parse_scenario, replay
+from tests.explore.search import Result, Search, parse_scenario, replay, violation_for
 from tests.explore.shapes import MAIN_SHAPES, SHAPES, TWIN_SHAPES, shape_named
 
 GROUPS = {
@@ -31,8 +31,6 @@ GROUPS = {
 
 WARM_UP = "pipeline crash"
 """A scenario that runs before the first fork, so that not every process has to import modules and fill caches."""
-
-PROGRESS_SEQUENCES = 500
 
 
 def _shapes(text):
@@ -64,7 +62,34 @@ def _shard(text):
     return part - 1, parts
 
 
+@dataclass
+class _Tally:
+    jobs_left: int = 0
+    sequences: int = 0
+    failed: int = 0
+    cpu_seconds: float = 0
+
+    def __str__(self):
+        return f"{self.sequences} sequences, {self.failed} with violations, {self.cpu_seconds:.0f} CPU seconds"
+
+
+def _cpu_seconds():
+    return sum(os.times()[:4])
+
+
+def _timed(shape, job, report):
+    """Run a job, and report its CPU time last. A shape that can't be set up is a finding, and doesn't end the search."""
+    try:
+        job(report)
+    except BrokenPipeError:
+        raise
+    except Exception as error:
+        report(Result.of(shape, (), violation_for(error)))
+    report((shape.name, _cpu_seconds()))
+
+
 def _jobs(options):
+    """Yield each shape with its jobs."""
     is_deep = options.depth > 2 and not options.sample
     operations = options.operations or (RELEASE_OPERATIONS if is_deep else tuple(OPERATIONS))
     is_spread = not (options.all_pairs or options.operations)
@@ -72,10 +97,10 @@ def _jobs(options):
     part, parts = options.shard
     for shape in options.shapes or map(shape_named, MAIN_SHAPES if is_deep else SHAPES | TWIN_SHAPES):
         if shape.has_neighbour:
-            yield from twins.jobs(shape, search)
+            yield shape, twins.jobs(shape, search)
         else:
-            for worker in range(options.jobs):
-                yield partial(replace(search, shard=(part + worker * parts, parts * options.jobs)).walk, shape)
+            shards = ((part + worker * parts, parts * options.jobs) for worker in range(options.jobs))
+            yield shape, [partial(replace(search, shard=shard).walk, shape) for shard in shards]
 
 
 def _search(options):
@@ -85,22 +110,30 @@ def _search(options):
     for name in cli.list_commands(None):
         cli.get_command(None, name)
     replay(WARM_UP, checks_invariants=False)
-    by_rule, shown, total, failed = defaultdict(list), Counter(), 0, 0
-    for scenario, violations in reports_of(_jobs(options), options.jobs):
-        total, failed, shape = total + 1, failed + bool(violations), scenario.split()[0]
-        for rule, details in violations.items():
+    jobs = dict(_jobs(options))
+    by_rule, shown, tallies = defaultdict(list), Counter(), {shape.name: _Tally(len(own)) for shape, own in jobs.items()}
+    for scenario, news in reports_of((partial(_timed, shape, job) for shape, own in jobs.items() for job in own), options.jobs):
+        tally = tallies[shape := scenario.split()[0]]
+        if isinstance(news, float):
+            tally.jobs_left, tally.cpu_seconds = tally.jobs_left - 1, tally.cpu_seconds + news
+            if not tally.jobs_left:
+                print(f"[{sum(not one.jobs_left for one in tallies.values())}/{len(tallies)}] {shape}: {tally}", flush=True)
+            continue
+        tally.sequences, tally.failed = tally.sequences + 1, tally.failed + bool(news)
+        for rule, details in news.items():
             by_rule[rule].append((scenario, details))
             shown[shape, rule] += 1
             if shown[shape, rule] <= options.show:
                 print(f"violated: {rule}\n{describe(scenario, details)}", flush=True)
-        if total % PROGRESS_SEQUENCES == 0:
-            print(f"{total} sequences so far, {failed} with violations; at {shape}", flush=True)
     if by_rule:
         print("\nThe shortest scenarios:")
     for rule, found in sorted(by_rule.items()):
         found.sort(key=lambda one: (*map(one[0].count, " +."), one[0]))
         print(f"  {rule} ({len(found)})", *(describe(*one) for one in found[: options.show]), sep="\n")
-    print(f"{total} sequences, {failed} with violations, {sum(os.times()[:4]):.0f} CPU seconds")
+    total, failed = sum(one.sequences for one in tallies.values()), sum(one.failed for one in tallies.values())
+    if failed:
+        print("To search their shapes again: --shapes", ",".join(name for name, one in tallies.items() if one.failed))
+    print(_Tally(0, total, failed, _cpu_seconds()))
     return int(failed > 0 or total == 0)
 
 
