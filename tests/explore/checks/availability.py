@@ -5,6 +5,9 @@ import math
 from tests.explore.checks.check import KILLED, Check
 from tests.explore.shapes import STACK
 
+REPORT_SECONDS = 4
+"""Enough for a regular health check on Docker, and its report."""
+
 
 class Availability(Check):
     guarantee = 2
@@ -66,6 +69,7 @@ class Availability(Check):
         self.require(serving >= needed, "too few replicas serve in the end", serving)
         if self.shape.has_route:
             routed = [process for process, _ in self.world.backends().values()]
-            self.require(
-                all(one in routed for one in self.run.serving() if one.build.is_good), "a serving replica gets no requests"
-            )
+            # A bad build keeps restarting, so its newest task may not have been reported yet.
+            reported_by = self.world.now() - REPORT_SECONDS
+            due = [one for one in self.run.serving() if one.build.is_good or one.healthy_at <= reported_by]
+            self.require(all(one in routed for one in due), "a serving replica gets no requests")
