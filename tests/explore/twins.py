@@ -6,11 +6,14 @@ of `app` must see the same in both.
 
 import gc
 import random
-from functools import cache, partial
+from collections import defaultdict
+from contextlib import contextmanager
+from functools import partial
 
 from tests.explore.checks.check import Check
 from tests.explore.neighbours import EVENTS
 from tests.explore.operations import NotApplicable
+from tests.explore.processes import call_in_copy
 from tests.explore.run import MID_FLIGHT_SECONDS, Step
 from tests.explore.search import Result, simulation, violation_for
 from tests.explore.shapes import NEIGHBOUR, STACK
@@ -38,21 +41,42 @@ def jobs(shape, search):
     if search.sample:
         chosen = random.Random(f"{search.seed}/{shape.name}").sample(chosen, min(search.sample, len(chosen)))
     chosen = chosen[search.shard[0] :: search.shard[1]]
-    histories = dict.fromkeys(map(_own, chosen))
-    return [partial(_compare_all, shape, [one for one in chosen if _own(one) == own], search.seed) for own in histories]
+    openings = defaultdict(list)
+    for steps in chosen:
+        openings[_own(steps)[0]].append(steps)
+    return [partial(_compare_all, shape, alike, search.seed) for alike in openings.values()]
 
 
 def _compare_all(shape, chosen, seed, report):
-    gc.freeze()  # a collection would copy every page of the parent
-    observe_alone = cache(_observe)
-    for steps in chosen:
+    """Compare each sequence with its twin. The process forks wherever two of them part."""
+    gc.disable()  # a collection would copy every page of the parent
+    alone = {own: _observe(shape, own, seed) for own in dict.fromkeys(map(_own, chosen))}
+
+    def continue_from(done):
+        following = dict.fromkeys(steps[len(done)] for steps in chosen if steps[: len(done)] == done and steps != done)
+        waited = 0
+        for step in sorted(following, key=owner.pause_before):
+            owner.wait(owner.pause_before(step) - waited)
+            waited = owner.pause_before(step)
+            work = partial(branch, (*done, step))
+            call_in_copy(work) if len(following) > 1 else work()
+
+    def branch(steps):
         try:
-            violations = _first_difference(observe_alone(shape, _own(steps), seed), _observe(shape, steps, seed))
+            owner.perform(steps[-1])
+            if steps in chosen:
+                report(Result.of(shape, steps, _first_difference(alone[_own(steps)], owner.finish())))
+            else:
+                continue_from(steps)
         except NotApplicable:
-            continue
+            pass
+        except (ChildProcessError, BrokenPipeError):
+            raise
         except Exception as error:
-            violations = violation_for(error)
-        report(Result.of(shape, steps, violations))
+            report(Result.of(shape, steps, violation_for(error)))
+
+    with _watched(shape, seed) as owner:
+        continue_from(())
 
 
 def compare(shape, steps, seed=1, trace=None):
@@ -74,38 +98,61 @@ def _first_difference(alone, beside):
 
 def _observe(shape, steps, seed, trace=None):
     """Return what the owner sees before each of their steps, and at the end."""
-    definitions, commands, seen = {}, [], []
+    with _watched(shape, seed, trace) as owner:
+        for step in steps:
+            owner.wait(owner.pause_before(step))
+            owner.perform(step)
+        return owner.finish()
+
+
+@contextmanager
+def _watched(shape, seed, trace=None):
+    definitions = {}
 
     class Definitions(Check):
         def redefined(self, service, before, after):
             if service.startswith(STACK):
                 definitions[service] = (*definitions.get(service, ()), after and after.build)
 
-    def look(run):
-        ours = [one for one in run.world.processes() if one.stack.startswith(STACK)]
+    with simulation(shape, seed, trace, checks=(Definitions,)) as (run, advance):
+        yield _Owner(run, advance, definitions)
+
+
+class _Owner:
+    """Performs steps, and notes what the owner of `app` sees."""
+
+    def __init__(self, run, advance, definitions):
+        self._run, self._advance, self._definitions = run, advance, definitions
+        self._commands, self._seen, self._has_begun = [], [], False
+
+    def pause_before(self, step):
+        return step.delay or STEP_SECONDS * self._has_begun
+
+    def wait(self, seconds):
+        self._advance(self._run.wait(seconds))
+
+    def perform(self, step):
+        run, before, self._has_begun = self._run, len(self._run.commands), True
+        if step.name in EVENTS:
+            self._advance(run.perform(step))
+            return
+        self._seen.append(self._look())
+        try:
+            self._advance(run.perform(step))
+        except NotApplicable as refusal:  # its twin must be refused too
+            run.log("refused:", refusal)
+        self._commands += run.commands[before:]
+
+    def finish(self):
+        self.wait(STEP_SECONDS)
+        return [*self._seen, self._look()]
+
+    def _look(self):
+        ours = [one for one in self._run.world.processes() if one.stack.startswith(STACK)]
         return {
-            "what is deployed": dict(definitions),
-            "what serves": sorted(one.build for one in run.serving()),
+            "what is deployed": dict(self._definitions),
+            "what serves": sorted(one.build for one in self._run.serving()),
             "which migrations run": [one.build for one in ours if one.role == "migrate"],
             "which tasks start": sorted(one.build for one in ours if one.role == "web" and one.build.is_good),
-            "an exit code": [one.exit_code for one in commands],
+            "an exit code": [one.exit_code for one in self._commands],
         }
-
-    async def play(run):
-        for number, step in enumerate(steps):
-            await run.wait(step.delay or STEP_SECONDS * bool(number))
-            if step.name in EVENTS:
-                await run.perform(step)
-                continue
-            seen.append(look(run))
-            before = len(run.commands)
-            try:
-                await run.perform(step)
-            except NotApplicable as refusal:  # its twin must be refused too
-                run.log("refused:", refusal)
-            commands.extend(run.commands[before:])
-        await run.wait(STEP_SECONDS)
-        return [*seen, look(run)]
-
-    with simulation(shape, seed, trace, checks=(Definitions,)) as (run, advance):
-        return advance(play(run))
