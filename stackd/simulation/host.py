@@ -134,8 +134,9 @@ class MemoryTaskStates:
             raise OSError(errno.ENOSPC, "no space left on device")
         task_id, state = task.assignment.id, task.status.state
         before = self._states.get(task_id)
-        if before is None:  # a new task: the manager assigned it before the agent accepted it
-            before = TaskState.ASSIGNED if state is TaskState.ACCEPTED else state
+        if before is None:  # a new task: the manager assigned it before the agent accepted or dropped it
+            is_dropped = state is TaskState.SHUTDOWN and task.status.exit_code is None and not task.status.container_id
+            before = TaskState.ASSIGNED if state is TaskState.ACCEPTED or is_dropped else state
         if state is not before:
             self.moves[before, state] += 1
         self._states[task_id] = state

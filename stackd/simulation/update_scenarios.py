@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.engine.admit.inputs import PauseService
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, RolloutState
+from stackd.engine.state.values import SYSTEM, Availability, RolloutState
 from stackd.simulation.cluster import Violation
 from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image
 from stackd.simulation.stacks import a_service
@@ -65,7 +65,23 @@ async def update_stalls_at_its_second_replica(driver: ScenarioDriver) -> None:
     await driver.deploy(slow)
 
 
+async def task_is_stopped_before_its_node_hears_of_it(driver: ScenarioDriver) -> None:
+    """Lose the message that assigns a task, and drain its node. The agent first sees the task when it is to be stopped."""
+    wires = [node.wire for node in driver.cluster.nodes if node.wire]
+    for wire in wires:
+        wire.stall()
+    await driver.start_deploy(a_service())
+    (task,) = driver.tasks_in(TaskState.ASSIGNED)
+    await driver.set_availability(task, Availability.DRAIN)
+    for wire in wires:
+        wire.cut()
+    await driver.cluster.wait_converged()
+    if not driver.node_of(task).host.states.moves[TaskState.ASSIGNED, TaskState.SHUTDOWN]:
+        raise Violation("the node accepted a task that was already stopped")
+
+
 UPDATE_SCENARIOS = (
+    task_is_stopped_before_its_node_hears_of_it,
     release_crashes_after_its_monitor_period,
     stopped_service_starts_with_a_bad_release,
     update_is_reverted_before_its_proof,
