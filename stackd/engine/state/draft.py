@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import Any, TypeVar
+
+import msgspec
 
 from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, TaskId, new_id
 from stackd.base.levels import FEATURE_LEVEL, downgrade
@@ -52,8 +53,7 @@ RowChange = tuple[Row | None, Row | None]
 """A record before and after a change. None means that it doesn't exist."""
 
 
-@dataclass(frozen=True, slots=True)
-class Savepoint:
+class Savepoint(msgspec.Struct, frozen=True):
     """A position in the undo log of uncommitted state changes, to which they can be rolled back."""
 
     writes: int
