@@ -48,6 +48,7 @@ SCENARIOS = {
     "pipeline good +relabel": "a label change waits for the running migration",
     "web.volume stop crash start": "a start lets an untried release open one volume",
     "web.volume sick stop start": "a stop and a start don't spread a paused release",
+    "web.rollback.apply crash git-revert": "applying the old file after an automatic rollback ends the failed release",
 }
 
 

@@ -7,7 +7,7 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest, RevisionId
-from stackd.engine.admit.commands.releases import record_releases
+from stackd.engine.admit.commands.releases import record_releases, replaces_failed_release
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
@@ -21,13 +21,16 @@ from stackd.engine.state.view import View
 def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     """Return the ID of the revision that already covers a deployment which changed nothing.
 
-    Return None for a new git commit or the rollback of a stack, which get their own record even if they change nothing.
+    Return None for a new git commit, the rollback of a stack and the correction of a failed release, which get their own record
+    even if they change nothing.
     """
     if given.is_partial and given.back_from:
         return None
     if given.source:
         latest = latest_revision(view, given.source)
         return latest.id if latest is not None and latest.label == given.label else None
+    if replaces_failed_release(view, given):
+        return None
     stacks = (view.stacks.get(stack.name) for stack in given.stacks)
     return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
 

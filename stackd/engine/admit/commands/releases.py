@@ -45,6 +45,13 @@ def record_releases(draft: Draft, given: DeployRevision, revision: Revision, wri
     return released
 
 
+def replaces_failed_release(view: View, given: DeployRevision) -> bool:
+    """Return True if a deployment that writes nothing ends a failed release, as the old file does after a rollback."""
+    histories = ((stack, view.stored_releases(stack.name)) for stack in given.stacks)
+    failed = ((stack, history[-1]) for stack, history in histories if history and not history[-1].has_worked)
+    return any(_is_new(view, given, last, stack, is_written=False) for stack, last in failed)
+
+
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:
     """Return the stacks of a deployment. Of a whole source's rollback, which lists them all, return only those that differ
     from its latest revision, and those in `also`.
