@@ -11,7 +11,7 @@ from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED
 from stackd.engine.update.containment import for_empty_slot
-from stackd.engine.update.first_start import waits_for_first_batch
+from stackd.engine.update.first_start import for_needed_member, waits_for_first_batch
 
 UNPLACED_MAX = 1_000
 """Maximum number of unscheduled tasks per service.
@@ -36,8 +36,10 @@ def fill_slot(slots: SlotSet, key: SlotKey) -> None:
     the previous task had an outdated spec, the new one counts as part of the rolling update in progress.
     """
     if waits_for_first_batch(slots, key):
-        slots.awaits_proof = True
-        return
+        if (earlier := for_needed_member(slots)) is None:
+            slots.awaits_proof = True
+            return
+        slots = earlier
     slot = slots.get(key) or slots.open(key)
     slots = for_empty_slot(slots, slot)
     draft, service = slots.draft, slots.service

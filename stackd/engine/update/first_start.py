@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.base.time import Instant
 from stackd.engine.slots.data_at_stop import data_before_release
 from stackd.engine.slots.dependencies import desired_task_count
-from stackd.engine.slots.readiness import has_converged, has_proof
+from stackd.engine.slots.readiness import has_converged, has_proof, is_ready, monitor_end
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, is_live, is_unplaceable
 from stackd.engine.state.dirty import SlotKey, slot_key
+from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
@@ -47,6 +49,16 @@ def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
     batch = {one: accepts_tasks(view, service, slots.wanted.spec, one) for one in opened}
     batch |= {slot_key(one): not is_unplaceable(view, one) for one in view.each_task_of_service(service.id) if is_live(one)}
     return sum(batch.values()) >= config.parallelism
+
+
+def for_needed_member(slots: SlotSet) -> SlotSet | None:
+    """Return the slots at the working version if members that are tried first don't become ready: they may lack a quorum."""
+    draft, service = slots.draft, slots.service
+    if service.previous is None or not has_members(draft, service):
+        return None
+    starts = (draft.status_of(one.id).started_at for slot in slots for one in slot.live if not is_ready(draft, one))
+    draft.wake(due := min((monitor_end(draft, service, at) for at in starts if at), default=Instant(0)), service.id)
+    return slots.at_version(service.previous, service.revision) if 0 < due <= draft.now else None
 
 
 def _is_on_trial(view: View, service: Service) -> bool:

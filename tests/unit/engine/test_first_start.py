@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Mount, MountType
 from tests.unit.engine.test_update_rule import Site
@@ -67,3 +68,22 @@ def test_replica_without_a_node_does_not_hold_up_the_others():
     site.set_stopped(False)
     site.wait(20)
     assert site.images() == ["v2"] * sum(task.node_id != lost for task in site.first)
+
+
+class Quorum(Site):
+    """A cluster in which a task is ready only once a second one has started."""
+
+    def _operate(self, task):
+        report = super()._operate(task)
+        alone = sum(self.state(one) >= TaskState.STARTING for one in self.live()) < 2
+        return replace(report, state=TaskState.STARTING) if alone and report and report.state is TaskState.RUNNING else report
+
+
+def test_members_join_a_first_batch_that_needs_a_quorum_with_their_working_version():
+    site = Quorum(container={"mounts": (replace(VOLUME["mounts"][0], source="data{{.Task.Slot}}"),)}, level=8)
+    site.set_stopped(True)
+    site.release("v2")
+    site.set_stopped(False)
+    site.until(lambda: sorted(site.images()) == ["v1", "v1", "v2"])
+    site.settle()
+    assert site.images() == ["v2"] * 3
