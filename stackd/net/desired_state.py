@@ -35,7 +35,7 @@ class NetworkMember(Record):
     hostname: str = ""
     host: str = ""
     is_standby: bool = False
-    """The task gets connections before it is healthy, as under Compose, while its service has no other."""
+    """The task gets connections before it is healthy, as a member or under Compose, while its service has no other."""
     seeks_peers: bool = False
     """The task is slow to listen, perhaps because it first looks for itself and its peers in DNS."""
 
@@ -70,6 +70,13 @@ class NetworkService(Record):
     is_preview: bool = False
     waits: bool = False
     """New TCP connections to the virtual IPs wait for the next task."""
+    hostnames: tuple[str, ...] = ()
+    """The host names of its replicas. Without a task, one has no address, but no upstream resolver is asked for it."""
+
+    @property
+    def listed(self) -> list[NetworkMember]:
+        """Return the tasks whose addresses DNS gives for the service."""
+        return [one for one in self.members if one.is_in_dns] or [one for one in self.members if one.is_standby]
 
     @property
     def identity(self) -> object:

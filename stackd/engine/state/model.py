@@ -410,9 +410,11 @@ class Task(Record, tag="task"):
     short_runs: Annotated[int, since(8)] = 0
     """The number of tasks in a row before this one that ended soon after their start (`restart_rules.count_short_runs`)."""
     held_since: Annotated[int, since(8)] = 0
-    """The state version at which the task had to leave its node, while it stays there for a migration. Otherwise 0."""
+    """The state version at which the task had to leave its node, while it stays for a migration or a member, or 0."""
     must_serve: Annotated[tuple[str, ...], since(8)] = ()
     """The routes and published ports that its predecessor served (`orchestrate.served_ports`)."""
+    is_withdrawn: Annotated[bool, since(8)] = False
+    """True while it gets no new connections, because it is unhealthy and another task isn't."""
 
     @property
     def key(self) -> str:

@@ -15,8 +15,10 @@ import msgspec
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
-from stackd.engine.state.model import AttachedContainer, Task
+from stackd.engine.state.groups import has_members
+from stackd.engine.state.model import AttachedContainer, Service, Task
 from stackd.engine.state.network_keys import active_key, pending_key
+from stackd.engine.state.slot_volumes import with_slot
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
@@ -29,6 +31,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
 from stackd.net.overlay.wireguard import tunnel_address
+from stackd.spec.stack import TaskSpec
 from stackd.spec.template import TemplateError, parse, render
 
 ServiceKey = tuple[NetworkId, ServiceId]
@@ -51,6 +54,9 @@ encrypted networks but not the tasks on them.
 """
 
 Change = tuple[NetworkId, MemberKey]
+
+HOSTNAMES_MAX = 64
+"""Most host names that are kept for absent members. Each change of their service sends them all."""
 
 
 class MemberIndex:
@@ -291,12 +297,27 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
     held = attachments_held(task, status)
     hostname = _hostname(view, task) if held else ""
     is_starting = status.state is TaskState.STARTING and task.desired <= TaskState.COMPLETE
-    is_standby = is_starting and (row := view.specs.get(task.spec)) is not None and bool(row.spec.lifecycle)
+    is_standby = is_starting and _is_reached_before_health(view, task)
     seeks_peers = is_starting and bool(status.missing_ports)
     return {
         (one.network, task.service_id): _member(task, one, hostname, is_standby=is_standby, seeks_peers=seeks_peers)
         for one in held
     }
+
+
+def _is_reached_before_health(view: View, task: Task) -> bool:
+    """Return True under Compose's rules, and for members, whose health checks may need each other."""
+    row, service = view.specs.get(task.spec), view.services.get(task.service_id)
+    return (row is not None and bool(row.spec.lifecycle)) or (service is not None and has_members(view, service))
+
+
+def member_hostnames(service: Service, spec: TaskSpec) -> tuple[str, ...]:
+    """Return the host names by which others know a service's members, even while those have no task."""
+    template = spec.container.hostname
+    if ".Task.Slot" not in template and not service.settings.update_group:
+        return ()
+    names = (with_slot(template, service.name, slot + 1) for slot in range(min(service.settings.replicas, HOSTNAMES_MAX)))
+    return tuple(dict.fromkeys(name for name in names if name and "{{" not in name))
 
 
 def _hostname(view: View, task: Task) -> str:
@@ -329,7 +350,7 @@ def _member(task: Task, attachment: Attachment, hostname: str, *, is_standby: bo
         slot=task.slot,
         v4=v4,
         v6=v6,
-        balanced=task.desired <= TaskState.COMPLETE,
+        balanced=task.desired <= TaskState.COMPLETE and not task.is_withdrawn,
         hostname=hostname,
         is_standby=is_standby,
         seeks_peers=seeks_peers,

@@ -31,6 +31,7 @@ from stackd.manager.networks.endpoints import (
     bare_addresses,
     endpoint_owners_on,
     find_endpoint_owner,
+    member_hostnames,
     memberships,
 )
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE, PROXY_SERVICE_ID, proxy_memberships, proxy_task_id
@@ -187,6 +188,7 @@ class NetworkDirectory:
                     v4=v4,
                     v6=v6,
                     limited_users=limited_deployers(self._view, service.stack),
+                    hostnames=member_hostnames(service, row.spec),
                     is_preview=is_preview(self._view, service.stack),
                     waits=id in self._waiting.ids,
                 ),

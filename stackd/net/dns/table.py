@@ -242,6 +242,7 @@ def _service_names(
 def _names_of(service: NetworkService, tasks: Iterable[_TaskNames]) -> set[bytes]:
     """Return the valid DNS names of a service itself and of some of its tasks."""
     own = {_wire_name_or_empty(prefix + name) for name in (*service.aliases, service.name) for prefix in ("tasks.", "")}
+    own.update(map(_wire_name_or_empty, service.hostnames))
     return own.union(*((task.target.name, task.hostname) for task in tasks)) - {b""}
 
 
@@ -251,6 +252,8 @@ def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
     """
     service, tasks = names.service, names.tasks.values()
     entries = {task.target.name: task.entry for task in tasks if task.target.name in wanted}
+    for name in service.hostnames:
+        entries[_wire_name_or_empty(name)] = _combined(service, ())._replace(claim=claim_to(service, name))
     by_hostname: dict[bytes, list[_TaskNames]] = {}
     for task in tasks:
         if task.hostname in wanted:
@@ -258,7 +261,7 @@ def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
     for hostname, own in by_hostname.items():
         claim = claim_to(service, own[0].member.hostname)
         entries[hostname] = _combined(service, [task.entry for task in own])._replace(claim=claim)
-    ready = _combined(service, [task.entry for task in tasks if task.member.is_in_dns])
+    ready = _combined(service, [names.tasks[member].entry for member in service.listed])
     found = _entry(service, names.virtual, SERVICE_TTL_SECONDS) if names.virtual.addresses else ready
     claims = {name: claim_to(service, name) for name in (*service.aliases, service.name)}
     for name, claim in sorted(claims.items(), key=lambda item: item[1], reverse=True):

@@ -70,12 +70,14 @@ def _service_text(service: NetworkService, known: _ServiceText | None) -> _Servi
         return known
     before = known.task_lines if known and known.service.identity == service.identity else {}
     task_lines = {member: before.get(member) or _task_line(service, member) for member in service.members}
-    ready = [member.v4 for member in service.members if member.is_in_dns]
+    ready = [member.v4 for member in service.listed]
     own = "".join(
         _line(service.stack, addresses, prefix + name, claim_to(service, name))
         for prefix, addresses in (("", [service.v4] if service.v4 or service.v6 else ready), ("tasks.", ready))
         for name in dict.fromkeys((*service.aliases, service.name))
     )
+    absent = sorted({*service.hostnames}.difference(member.hostname for member in service.members))
+    own += "".join(_line(service.stack, [], name, claim_to(service, name)) for name in absent)
     return _ServiceText(service, own + "".join(task_lines.values()), task_lines)
 
 

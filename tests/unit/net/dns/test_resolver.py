@@ -224,3 +224,16 @@ def test_change_of_a_large_service_encodes_only_its_changed_task(monkeypatch: py
     table.put(msgspec.structs.replace(before, members=(moved, *before.members[1:])))
     assert encoded == [moved]
     assert (bool(table.owner(bytes((10, 0, 2, 1)))), table.owner(bytes((10, 0, 1, 0)))) == (True, b"")
+
+
+def test_absent_member_has_an_empty_answer_until_it_starts() -> None:
+    absent = msgspec.structs.replace(a_service("shop", "db"), hostnames=("db-1",))
+    starting = msgspec.structs.replace(a_member("db", 1, "10.0.0.2", balanced=False, hostname="db-1"), is_standby=True)
+    table = a_table()
+    for service, addresses in (
+        (absent, []),
+        (msgspec.structs.replace(absent, members=(starting,)), ["10.0.0.2"]),
+        (absent, []),
+    ):
+        table.put(service)
+        assert [records_for(name, A, table) for name in ("db-1", "db", "db-2")] == [addresses, addresses, None]
