@@ -38,6 +38,7 @@ from stackd.engine.orchestrate.lifecycle import advance_slot
 from stackd.engine.orchestrate.member_waits import mark_waiting_peers, record_awaited
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
+from stackd.engine.orchestrate.unhealthy import withdraw_unhealthy
 from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
@@ -339,6 +340,7 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     if service is None:
         return
     record_awaited(draft, service)
+    withdraw_unhealthy(draft, service)
     update_rollout_message(draft, service)
     scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
     slots = SlotSet(draft, service, scope)

@@ -96,6 +96,9 @@ class FakeController:
     async def prestart(self) -> None:
         """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
 
+    async def set_forwarding(self, is_open: bool) -> None:
+        """Do nothing, because simulated hosts have no ports."""
+
     async def startup(self) -> None:
         """Return None, because simulated health checks have no output."""
 

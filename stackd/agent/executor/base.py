@@ -166,6 +166,10 @@ class Controller(Protocol):
         """
         ...
 
+    async def set_forwarding(self, is_open: bool) -> None:
+        """Begin or end the forwarding of new connections on the node's published ports to a running task. Raises TaskFault."""
+        ...
+
     def bound_port(self, pid: int, port: int) -> int | None:
         """Return the number that a task's `port` has in the network namespace of its first process, or None if unknown."""
         ...

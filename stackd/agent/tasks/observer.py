@@ -64,9 +64,16 @@ class TaskObserver:
         """Report the task's process, failing health check and log during a block."""
         return self._polling(self._look_at_startup, STARTUP_POLL_SECONDS)
 
-    def watching_health(self) -> AbstractContextManager[None]:
-        """Report when a running task that isn't killed for it becomes unhealthy, and when it recovers."""
-        return self._polling(self._look_at_health, STARTUP_POLL_SECONDS, POLL_GROWTH)
+    def watching_health(self, then: Callable[[], Awaitable[None]]) -> AbstractContextManager[None]:
+        """Report when a running task that isn't killed for it becomes unhealthy, and when it recovers. Call `then` after each
+        look. Traffic and other members depend on a health check, so the looks don't become rarer for a task that has one.
+        """
+
+        async def look() -> None:
+            await self._look_at_health()
+            await then()
+
+        return self._polling(look, STARTUP_POLL_SECONDS, 1.0 if self._task.status.check_interval_ns else POLL_GROWTH)
 
     def watching_job(self) -> AbstractContextManager[None]:
         """Report the end of the task's log during a block."""

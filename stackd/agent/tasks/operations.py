@@ -22,6 +22,7 @@ from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.base.time import Duration
 from stackd.engine.state.task_state import EarlyCheck, TaskState, is_terminal
+from stackd.spec.stack import PublishMode, WhenUnhealthy
 
 
 async def do_nothing() -> None:
@@ -50,6 +51,7 @@ class TaskOperations:
         self._controller = controller
         self._context = context
         self._hooks = hooks
+        self._is_forwarded: bool | None = None
         self._observer = TaskObserver(task, controller)
 
     async def adopt(self, looked_up: asyncio.Event) -> None:
@@ -124,9 +126,20 @@ class TaskOperations:
             watching = None if self._task.spec.container.attached else self._observer.watching_job()
         else:
             watching = self._observer.watching_sockets() if self._task.spec.ports or self._task.assignment.attachments else None
-        with watching or nullcontext(), nullcontext() if kills_unhealthy(self._context) else self._observer.watching_health():
+        health = None if kills_unhealthy(self._context) else self._observer.watching_health(self._follow_withdrawal)
+        with watching or nullcontext(), health or nullcontext():
             ended = await self._controller.wait(self._count_oom_kills)
         await self._finish(ended)
+
+    async def _follow_withdrawal(self) -> None:
+        """Keep a withdrawn task off the node's published ports until it recovers. A host port addresses one task, and stays."""
+        task = self._task
+        if task.spec.unhealthy is not WhenUnhealthy.KEEP or {port.mode for port in task.spec.ports} != {PublishMode.INGRESS}:
+            return
+        is_open = not (task.assignment.is_withdrawn and task.status.failed_check)
+        if is_open is not self._is_forwarded:
+            await self._controller.set_forwarding(is_open)
+            self._is_forwarded = is_open
 
     async def stop(self) -> None:
         """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""

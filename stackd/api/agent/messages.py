@@ -81,6 +81,7 @@ class Assignment(Record):
     is_untried: bool = False
     max_restart_delay_ns: Duration = Duration(0)
     awaited: AwaitedPorts | None = None
+    is_withdrawn: bool = False
 
     @property
     def name(self) -> str:

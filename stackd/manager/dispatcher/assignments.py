@@ -290,6 +290,7 @@ class NodeAssignments:
             runs_image=self._runs_image(task),
             is_canary=task.is_canary,
             early_check=task.early_check,
+            is_withdrawn=task.is_withdrawn,
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,

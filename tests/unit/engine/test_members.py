@@ -9,9 +9,19 @@ from stackd.engine.admit.inputs import ForceUpdate, Rejected, RestartVolumeUsers
 from stackd.engine.forecast import forecast
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import Availability
 from stackd.manager.views.members import drain_warnings, member_problems, member_warnings
-from stackd.spec.stack import ContainerSpec, Dependency, DependencyCondition, FailureAction, Mount, MountType, UpdateConfig
+from stackd.spec.stack import (
+    ContainerSpec,
+    Dependency,
+    DependencyCondition,
+    FailureAction,
+    Mount,
+    MountType,
+    UpdateConfig,
+    WhenUnhealthy,
+)
 from tests.support.builders.engine import CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 
@@ -218,3 +228,12 @@ def test_group_is_spread_even_onto_a_busy_node():
     together = settings(update_group="db", stays_together=True)
     db.deploy(*((name, with_volume("v1", name), together) for name in "ab"))
     assert {db.live(f"shop_{name}")[0].node_id for name in "ab"} == {"node1", "node2"}
+
+
+def test_unhealthy_tasks_lose_their_traffic_unless_all_are_unhealthy():
+    cluster = ToyCluster()
+    cluster.run(a_spec(unhealthy=WhenUnhealthy.KEEP), settings(2))
+    cluster.settle()
+    for index, check, expected in ((0, "no", [False, True]), (1, "no", [True, True]), (0, "", [True, False])):
+        cluster.report(cluster.live()[index], TaskState.RUNNING, failed_check=check)
+        assert [takes_traffic(cluster.view, task) for task in cluster.tasks()] == expected

@@ -188,6 +188,12 @@ class DockerController:
         """Return False if the container's PID is that of another host or PID namespace."""
         return bool(self._container.id and self._container.id in read_kernel_file(f"/proc/{pid}/cgroup"))
 
+    async def set_forwarding(self, is_open: bool) -> None:
+        if not is_open:
+            await self._host.ports.stop_forwarding(self._context.id)
+        elif (container := await self._container.find()) is not None and container.running:
+            await self._host.ports.open(self._context.id, container)
+
     def bound_port(self, pid: int, port: int) -> int | None:
         return port if self._is_visible(pid) else None
 

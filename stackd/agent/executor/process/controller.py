@@ -11,6 +11,7 @@ import asyncio
 import errno
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from typing import NoReturn
 
 import msgspec
@@ -195,6 +196,10 @@ class ProcessController:
 
     async def startup(self) -> Startup | None:
         return self._startup
+
+    async def set_forwarding(self, is_open: bool) -> None:
+        for change in (self._host.open_ports, self._host.announce) if is_open else (self._host.close_ports,):
+            await in_thread(partial(change, self._context.id))
 
     def bound_port(self, pid: int, port: int) -> int | None:
         is_assigned = self._is_published and not self._has_own_network

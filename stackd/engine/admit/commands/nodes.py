@@ -198,7 +198,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     reported = withhold_output(draft, task, reported)
     if reported.state is before.state:
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
-        if is_news and (row := draft.specs.get(task.spec)) is not None and row.spec.lifecycle:
+        if is_news and (row := draft.specs.get(task.spec)) is not None and (row.spec.lifecycle or row.spec.keeps_unhealthy):
             dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
         if reported.lacks_image != before.lacks_image:
             dirty.mark_slot(task.service_id, slot_key(task))
