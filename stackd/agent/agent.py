@@ -225,7 +225,9 @@ class Agent:
 
     def _start_request_targets(self, tasks: TaskSet, group: asyncio.TaskGroup) -> RequestTargets:
         paused_tasks = PausedTasks(self._state, tasks.runner)
-        backups = VolumeBackupRunner(self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname)
+        backups = VolumeBackupRunner(
+            self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname, self._host.data_dir
+        )
         group.create_task(paused_tasks.run(), name="paused tasks")
         queries = QueryHandlers(self._executor, tasks, self._networking.mesh)
         return RequestTargets(self._executor, tasks, queries, NodeLogs(tasks, self._archive), backups, self._host.cache)

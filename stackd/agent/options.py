@@ -47,6 +47,8 @@ class HostOptions(NamedTuple):
     offline: OfflineSettings | None = None
     """With this and `monitor`, the node looks after its tasks while it has no leader."""
     dashboard: DashboardSocket | None = None
+    data_dir: Path | None = None
+    """The daemon's own directory, which no backup of a host folder may touch."""
 
 
 NO_MEMBERSHIP = MembershipHooks()

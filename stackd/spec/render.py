@@ -194,6 +194,7 @@ def _backup(section: BackupSettings) -> dict[str, Any]:
         "schedule": section.schedule,
         "keep": keep,
         "before": section.before,
+        "folders": list(section.folders),
         "before_update": section.before_update,
         "hold": "stop" if section.stops else "",
     }

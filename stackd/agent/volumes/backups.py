@@ -14,7 +14,7 @@ import shutil
 import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -23,6 +23,7 @@ from stackd.agent.executor.exec import ExecCommand
 from stackd.agent.executor.monitor.kernel import rename_exchange
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.volumes.host_folders import HostFolder, refusal
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, BackupResult, Restore
 from stackd.backup.restic import Restic, SnapshotResult
@@ -30,6 +31,7 @@ from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.base.truncation import truncate_middle
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.task_state import TaskState
 
 log = logging.getLogger(__name__)
@@ -73,7 +75,15 @@ class _Download(NamedTuple):
 class VolumeBackupRunner:
     """Runs backups and restores. Each volume has at most one operation at a time, even across manager sessions."""
 
-    def __init__(self, volumes: VolumeBackend, tasks: TaskSet, paused_tasks: PausedTasks, hostname: Callable[[], str]) -> None:
+    def __init__(
+        self,
+        volumes: VolumeBackend,
+        tasks: TaskSet,
+        paused_tasks: PausedTasks,
+        hostname: Callable[[], str],
+        data_dir: Path | None = None,
+    ) -> None:
+        self._data_dir = data_dir
         self._volumes = volumes
         self._tasks = tasks
         self._paused_tasks = paused_tasks
@@ -82,9 +92,9 @@ class VolumeBackupRunner:
         self._downloads: dict[str, _Download] = {}
 
     async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
-        """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
-        with self._exclusive(order.volume):
-            folder, tags = await self._folder(order.volume), (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
+        """Back up a volume or a host folder. Raises StackdError, also if the pre-backup command fails."""
+        async with self._opened(order) as folder:
+            tags = (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
             if order.before:
                 report("running the pre-backup command")
@@ -134,6 +144,16 @@ class VolumeBackupRunner:
                     second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
+    @asynccontextmanager
+    async def _opened(self, order: BackUp) -> AsyncIterator[Path]:
+        with self._exclusive(order.volume):
+            if not is_folder(order.volume):
+                yield await self._folder(order.volume)
+                return
+            await self._tasks.inventory.check([order.volume])
+            with closing(await asyncio.to_thread(HostFolder, order.volume, order.access, self._data_dir)) as folder:
+                yield folder.path
+
     async def _folder(self, volume: str) -> Path:
         """Return the directory to back up. Raises StackdError if it doesn't hold the data that the cluster has recorded."""
         await self._tasks.inventory.check([volume])
@@ -161,6 +181,8 @@ class VolumeBackupRunner:
 
     async def _run_pre_backup_command(self, order: BackUp) -> None:
         users = filter(_runs, self._tasks.users_of(order.volume))
+        if (access := order.access) is not None:  # other stacks may mount a host folder too
+            users = filter(lambda one: one.assignment.service_id == access.service, users)
         runner = min(users, key=lambda one: one.assignment.desired is TaskState.COMPLETE, default=None)  # jobs last
         if runner is None:
             hint = "start the service, or remove the pre-backup command"
@@ -190,6 +212,8 @@ class VolumeBackupRunner:
         with self._exclusive(order.into), self._exclusive(order.over) if order.over else nullcontext():
             if (download := self._downloads.get(order.into)) is not None and download.token == order.token:
                 return Restored(download.size_bytes, await self._use_download(download, order, report))
+            if is_folder(order.over):
+                return await self._restore_folder(restic, order, report)
             await self._check_target(order.into)
             holds_data = False
 
@@ -212,6 +236,28 @@ class VolumeBackupRunner:
                 if not holds_data:
                     await self._volumes.remove_volume(order.into)
             return Restored(size, holds_data and bool(order.over))
+
+    async def _restore_folder(self, restic: Restic, order: Restore, report: ReportProgress) -> Restored:
+        """Replace a host folder's content. Its users stop before the download, because they might reach the new files."""
+        opened = await asyncio.to_thread(HostFolder, order.over, order.access, self._data_dir, make=True)
+        with closing(opened) as folder:
+            folder.check_replaceable(order.into)
+            if order.only_if_empty and folder.has_content():
+                raise refusal(order.over, "it already has files, which only an admin may replace")
+            async with self._unused(order.over, report):
+                report("restoring the snapshot")
+                restored = await _replace_folder(restic, order, folder)
+        if order.token:
+            self._downloads[order.into] = _Download(order.token, restored.size_bytes, is_exchanged=True)
+        return restored
+
+    @asynccontextmanager
+    async def _unused(self, volume: str, report: ReportProgress) -> AsyncIterator[None]:
+        async with self._tasks.lock_volume(volume):
+            if self._tasks.users_of(volume):
+                report("waiting for the volume's tasks to stop", stops=True)
+                await self._tasks.wait_unused(volume)
+            yield
 
     async def _use_download(self, download: _Download, order: Restore, report: ReportProgress) -> bool:
         if order.over and not download.is_exchanged:
@@ -243,10 +289,7 @@ class VolumeBackupRunner:
 
         Calls `keep` as soon as `fresh` holds the volume's previous data, so that no later failure deletes it.
         """
-        async with self._tasks.lock_volume(volume):
-            if self._tasks.users_of(volume):
-                report("waiting for the volume's tasks to stop", stops=True)
-                await self._tasks.wait_unused(volume)
+        async with self._unused(volume, report):
             present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None
             _exchange(present, fresh, keep if any(present.iterdir()) else lambda: None)
@@ -281,6 +324,29 @@ def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> Bac
     )
 
 
+async def _replace_folder(restic: Restic, order: Restore, folder: HostFolder) -> Restored:
+    workspace = folder.new_workspace(order.into)
+    fresh = workspace / "restored"
+    try:
+        fresh.mkdir()
+        fresh.with_name(_STAGING).mkdir()
+        size = await _restore_into(restic, order.snapshot, fresh)
+    except BaseException:
+        await asyncio.to_thread(shutil.rmtree, workspace, ignore_errors=True)
+        raise
+    is_kept = folder.has_content() if folder.is_mount_point else folder.path.is_dir() and any(folder.path.iterdir())
+    if folder.is_mount_point:
+        folder.swap_entries(fresh, order.into)
+    elif is_kept:
+        _exchange(folder.path, fresh, lambda: None)
+        fresh.rename(folder.beside(order.into))
+    else:
+        fresh.rename(folder.path)
+    if not any(workspace.iterdir()):
+        workspace.rmdir()
+    return Restored(size, is_kept)
+
+
 async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> int:
     """Replace an empty directory with a snapshot's content, including the top directory's owner and mode. Return its size."""
     staging = folder.with_name(_STAGING)
@@ -288,7 +354,7 @@ async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> int:
         await asyncio.to_thread(shutil.rmtree, stale, ignore_errors=True)
     await restic.restore(snapshot, staging)
     found = list(staging.iterdir())
-    if len(found) != 1 or not found[0].is_dir():
+    if len(found) != 1 or found[0].is_symlink() or not found[0].is_dir():
         raise StackdError("backup.snapshot.foreign", "the snapshot is not a volume backup")
     folder.rmdir()
     found[0].rename(folder)

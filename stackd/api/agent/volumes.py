@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import Snapshot
+from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration
-from stackd.spec.stack import Keep
+from stackd.spec.stack import Keep, Mount
 
 BACKUP_FEATURE = "backup:restic"
 """Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
@@ -30,13 +31,21 @@ class ListSnapshots(Record, tag="list-snapshots"):
     widely: bool = False
 
 
+class FolderAccess(Record):
+    """The service for which a host folder is backed up or restored, with its mounts and the host paths that it is `allowed`."""
+
+    service: ServiceId
+    mounts: tuple[Mount, ...]
+    allowed: tuple[str, ...]
+
+
 class BackUp(Record, tag="back-up"):
     """Request for an agent to back up a volume as a restic snapshot.
 
     `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run first in a task that uses the
     volume. Without it, the volume's tasks are paused during the final copy pass, or stopped if `stops` is set. `leaves` means
     that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended. `tags`
-    are added to the snapshot.
+    are added to the snapshot. If `volume` is a path, the node checks it against `access`.
     """
 
     volume: str
@@ -46,6 +55,7 @@ class BackUp(Record, tag="back-up"):
     stops: bool = False
     leaves: bool = False
     tags: tuple[str, ...] = ()
+    access: FolderAccess | None = None
 
 
 class Restore(Record, tag="restore"):
@@ -54,12 +64,17 @@ class Restore(Record, tag="restore"):
 
     Requests with the same `token` are steps of one restore. The agent skips what it has already done for them, so a download
     can be made ahead, and a repeated request doesn't swap the content back.
+
+    If `over` is a path, `into` is its sibling, and the node checks it against `access`. With `only_if_empty`, it refuses a
+    folder that has files.
     """
 
     snapshot: str
     into: str
     over: str = ""
     token: str = ""
+    access: FolderAccess | None = None
+    only_if_empty: bool = False
 
 
 class AddPointer(Record, tag="add-pointer"):

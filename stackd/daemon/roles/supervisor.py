@@ -447,6 +447,7 @@ class Supervisor:
                     ),
                     mesh=RoutingMeshNode(self.data_dir.path),
                     cache=self.data_dir.cache,
+                    data_dir=self.data_dir.path,
                     monitor=HostMonitor(
                         uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
                     ),

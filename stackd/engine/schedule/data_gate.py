@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+
 from stackd.base.ids import NodeId, TaskId
+from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.volumes import VolumeAffinity
 from stackd.engine.state.data_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
@@ -44,7 +47,12 @@ def _waits_for_target(view: View, name: str) -> PlacementFailure | None:
 
 def choices_for_new_volume(view: View, name: str, target: str) -> str:
     """Return the commands that let a volume start although its target has another cluster's backup."""
-    restore = f"stackd volume restore {name} --from {target}{' --to NODE' if len(view.nodes) > 1 else ''}"
+    users = [one.service for one in undecided_volumes(view) if one.name == name]
+    taken = {one.node_id for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.RESTORED}
+    free = sorted((one for one in view.nodes.values() if one.id not in taken), key=lambda one: one.id)
+    fitting = (node_argument(view, one.id) for one in free if users and not why_unfit(view, users, one.id))
+    to = f" --to {next(fitting, 'NODE')}" if len(view.nodes) > 1 else ""
+    restore = f"stackd volume restore {shlex.quote(name)} --from {target}{to}"
     nodes = (node_argument(view, one.node_id) for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.FOUND)
     found = "".join(f", or use the copy on {node}: `stackd volume release {name} --to {node}`" for node in nodes)
     return f"restore it: `{restore}`" + (found or f", or start empty: `stackd volume release {name}`")

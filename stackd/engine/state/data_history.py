@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.engine.state.backup_folders import backed_up_data
 from stackd.engine.state.data_identity import Candidacy, DataHistory, ForeignBackup, TargetSurvey
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
@@ -76,7 +76,7 @@ def undecided_volumes(view: View) -> Iterator[ScheduledVolume]:
     for service in (one.submitted for one in view.services.values() if not one.removing):
         settings = service.settings.backup
         if settings is not None and (row := view.specs.get(service.spec)) and (target := target_name(view, settings)):
-            names = (name for name in persistent_volumes(row.spec) if name not in decided and "{{" not in name)
+            names = (name for name in backed_up_data(row.spec, service.settings) if name not in decided and "{{" not in name)
             yield from (ScheduledVolume(name, service, target) for name in names)
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from stackd.engine.state.backup_folders import backed_up_data
 from stackd.engine.state.data_history import data_history, is_new
 from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import unclaimed_copies
 
@@ -18,7 +18,7 @@ def restoring_service(view: View, volume: str) -> Service | None:
         if (
             service.settings.restores_missing
             and (row := view.specs.get(service.spec))
-            and volume in persistent_volumes(row.spec)
+            and volume in backed_up_data(row.spec, service.settings)
         ):
             return service
     return None

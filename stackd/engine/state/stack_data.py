@@ -12,7 +12,7 @@ from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, DataRollbac
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.ownership import is_preview
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.releases import Release
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
@@ -81,9 +81,9 @@ def copies_in_use(view: View, volumes: Iterable[str]) -> list[Volume]:
 
 
 def volumes_of(view: View, service: Service) -> set[str]:
-    """Return the volumes that a service's present or queued version mounts."""
+    """Return the volumes and writable host folders that a service's present or queued version mounts."""
     rows = filter(None, map(view.specs.get, {service.spec, service.submitted.spec}))
-    return {name for row in rows for name in persistent_volumes(row.spec)}
+    return {name for row in rows for name in (*persistent_volumes(row.spec), *writable_folders(row.spec))}
 
 
 def uses_data(view: View, service: Service, volumes: Collection[str]) -> bool:

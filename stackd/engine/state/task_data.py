@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 
+from stackd.engine.state.backup_folders import protected_folders
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, persistent_volumes, writable_folders
 from stackd.engine.state.status import Holder, Volume
@@ -51,14 +52,16 @@ def data_of_task(view: View, task: Task) -> tuple[str, ...]:
 
 def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of all data that a replica mounts with `spec`."""
-    return (*persistent_volumes(spec), *_known_folders(view, spec, slot), *kept_volumes(view, service, spec, slot))
+    folders = dict.fromkeys((*_known_folders(view, spec, slot), *(protected_folders(view, service, spec) if slot else ())))
+    return (*persistent_volumes(spec), *folders, *kept_volumes(view, service, spec, slot))
 
 
 def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of the data without which a replica must not start."""
     if not slot or service.settings.when_lost is WhenLost.EMPTY:
         return persistent_volumes(spec)
-    folders = (path for path in _known_folders(view, spec, slot) if _folders_pin(view, service, spec))
+    known = (path for path in _known_folders(view, spec, slot) if _folders_pin(view, service, spec))
+    folders = dict.fromkeys((*known, *protected_folders(view, service, spec)))
     return (*persistent_volumes(spec), *folders, *kept_volumes(view, service, spec, slot))
 
 

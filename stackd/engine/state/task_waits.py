@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from itertools import chain
 
 from stackd.base.ids import TaskId
+from stackd.engine.state.backup_folders import backed_up_data
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 
 VOLUME_UNDECIDED = "schedule.volume_undecided"
@@ -35,7 +35,7 @@ def has_excused_wait(view: View, service: Service) -> bool:
 def has_data_error(view: View, service: Service) -> bool:
     """Return True if a task of the service waits for a volume that should be restored, but can't be."""
     row = view.specs.get(service.spec) if VOLUME_UNDECIDED in _reasons(view, service) else None
-    return row is not None and any(is_missing(view, name) for name in persistent_volumes(row.spec))
+    return row is not None and any(is_missing(view, name) for name in backed_up_data(row.spec, service.settings))
 
 
 def _reasons(view: View, service: Service) -> Iterator[str]:

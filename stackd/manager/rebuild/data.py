@@ -11,10 +11,11 @@ from stackd.api.views import rfc3339
 from stackd.backup.pointers import volume_of
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError
+from stackd.engine.state.backup_folders import backed_up_data, backup_folders_of
 from stackd.engine.state.data_history import target_name
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
+from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import BackupTarget
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import identity_of
@@ -46,7 +47,7 @@ def _target_of(view: View, service: Service) -> str:
 
 
 def _volumes_of(view: View, service: Service) -> tuple[str, ...]:
-    return persistent_volumes(row.spec) if (row := view.specs.get(service.spec)) is not None else ()
+    return backed_up_data(row.spec, service.settings) if (row := view.specs.get(service.spec)) is not None else ()
 
 
 def _gap(name: str, why: str, fix: str) -> GapView:
@@ -74,7 +75,7 @@ class DataForecast:
                 yield from filter(None, map(self._not_restored, copies))
             elif len(copies) > 1:
                 why = "it has different data on several nodes, so a person would have to choose the snapshots"
-                yield _gap(name, why, "give each replica a service and a volume of its own")
+                yield _gap(name, why, "give each copy a name or path of its own")
             else:
                 yield from self._restored(name, restorers[name], next(iter(copies), None))
 
@@ -85,6 +86,15 @@ class DataForecast:
         committed = list(filter(None, (self._rebuilt.service_named(one.service) for one in copy.holders)))
         services = committed or list(filter(None, (self._live.service_named(one.service) for one in copy.holders)))
         targets = self._rebuilt.cluster.backup_targets if self._rebuilt.cluster is not None else ()
+        if kind_of(copy) is not DataKind.VOLUME and not users_of(self._live, copy):
+            return None  # its service no longer mounts it
+        if kind_of(copy) is DataKind.ANONYMOUS:
+            why = f"{services[0].name} keeps {copy.target} in this anonymous volume, which would start empty"
+            return _gap(copy.name, why, f"move its files to a named volume at {copy.target}, and add `x-stackd.backup`")
+        view = self._rebuilt if committed else self._live
+        if kind_of(copy) is DataKind.FOLDER and not any(copy.name in backup_folders_of(view, one) for one in services):
+            why = f"{services[0].name} writes to this folder of {copy.hostname}, which has no backup"
+            return _gap(copy.name, why, f"add `folders: [{copy.name}]` to its `x-stackd.backup`, or mount it read-only")
         if copy.backup is None or not copy.backup.snapshot:
             is_scheduled = any(one.settings.backup for one in services)
             fix = self._backup_command(copy) if is_scheduled else "add `x-stackd.backup` to its service"

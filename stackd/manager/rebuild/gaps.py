@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import shlex
 from collections.abc import Iterator
 
@@ -126,7 +127,8 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
             yield _gap(GapKind.IMAGE, image, "it was pushed to the cluster", "push it to a registry, and use that name")
         for mount in row.spec.container.mounts:
             is_written = mount.type is MountType.BIND and not (mount.read_only or mount.content)
-            if is_written and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
+            is_recorded = any(one.holders for one in live.copies_of(posixpath.normpath(mount.source)))  # see `DataForecast`
+            if is_written and not is_recorded and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
                 why = f"{service.name} can write to this path of its host, which stackd doesn't back up"
                 yield _gap(GapKind.DATA, mount.source, why, "use a volume with `x-stackd.backup`, or mount it read-only")
 

@@ -17,7 +17,7 @@ from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.slots import is_only_silent
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
@@ -87,6 +87,8 @@ def _is_restorable(view: View, copy: Volume) -> bool:
     """Return True if a lost node's volume can be restored automatically: it has a backup, no global service uses it, and no
     other node has a volume of the same name in use, which would conflict with the restore.
     """
+    if is_folder(copy.name):  # that needs an admin
+        return False
     is_alone = sum(bool(other.holders) or is_disputed(other) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 

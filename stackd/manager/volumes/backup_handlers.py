@@ -25,15 +25,18 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
+from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.state.data_history import (
     undecided_volumes,
 )
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.missing_volumes import restoring_service
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import copy_on, replaced_copies
 from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
@@ -197,7 +200,9 @@ class BackupHandlers:
 
     @handles(backups.RESTORE_VOLUME)
     async def restore(self, request: backups.RestoreRequest, caller: Caller) -> AsyncIterator[backups.RestoreProgress]:
-        for name in filter(None, (request.volume, request.name)):
+        if is_folder(request.volume) and (caller.role is not UserRole.ADMIN or caller.limit is not None):
+            raise Refused("api.access.denied", f"only admins may restore the host folder {request.volume}", hint="ask an admin")
+        for name in filter(None, ("" if is_folder(request.volume) else request.volume, request.name)):
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
         copies = self._copies(request.volume, "")
@@ -215,6 +220,8 @@ class BackupHandlers:
                 "backup.snapshot.unknown", f"{what} in {target.name}", hint="run `stackd volume snapshots` to list snapshots"
             )
         snapshot = choice.snapshot
+        if not request.name:
+            _check_fit(self._view, request.volume, node_id, snapshot.lineage)
         dump, last = self._dump_in(snapshot, own), ""
         steps = self._backups.restore(request.volume, choice, target, node_id, caller.principal, request.name)
         async with aclosing(steps):
@@ -312,6 +319,18 @@ class BackupHandlers:
         found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
         found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
         return [copy for copy in found if copy.holders] or found
+
+
+def _check_fit(view: View, volume: str, node_id: NodeId, lineage: str) -> None:
+    """Raise Refused if a restore would take a volume's services to a node that can't run them."""
+    if copy_on(view, volume, node_id).holders:
+        return
+    holders = {holder for copy in replaced_copies(view, volume, node_id, lineage) for holder in copy.holders}
+    names = {one.service for one in holders} or {one.service.name for one in undecided_volumes(view) if one.name == volume}
+    services = list(filter(None, map(view.service_named, sorted(names))))
+    if services and (why := why_unfit(view, services, node_id, holders)):
+        hint = "choose another node with --to, or change the service or the node first"
+        raise Refused("volume.unsuitable", f"cannot restore {volume} on {node_name(view, node_id)}: {why}", hint=hint)
 
 
 def _history_name(snapshot: Snapshot) -> str:

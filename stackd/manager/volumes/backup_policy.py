@@ -17,6 +17,7 @@ from stackd.engine.schedule.data_gate import (
     choices_for_new_volume,
 )
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.backup_folders import backed_up_data
 from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.data_history import (
     ScheduledVolume,
@@ -32,11 +33,11 @@ from stackd.engine.state.data_identity import (
     Upkeep,
 )
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.volumes.folders import folder_warnings
 from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 from stackd.spec.stack import BackupSettings
 
@@ -61,7 +62,7 @@ def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        for name in persistent_volumes(row.spec):
+        for name in backed_up_data(row.spec, service.settings):
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
@@ -79,7 +80,7 @@ def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
     The pause of any volume of the service counts, because the pre-backup command may write its dump into that one.
     """
     row = view.specs.get(backup.service.spec)
-    names = (backup.copy.name, *(persistent_volumes(row.spec) if row is not None else ()))
+    names = (backup.copy.name, *(backed_up_data(row.spec, backup.service.settings) if row is not None else ()))
     return next(filter(None, (backup_pause(view, name) for name in names)), None)
 
 
@@ -91,7 +92,7 @@ def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
     for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():
         row = view.specs.get(service.spec)
         if row is not None and service.settings.backup is not None and not service.removing:
-            pauses = filter(None, (backup_pause(view, name) for name in persistent_volumes(row.spec)))
+            pauses = filter(None, (backup_pause(view, name) for name in backed_up_data(row.spec, service.settings)))
             found.update({pause.volume: (pause, service) for pause in pauses})
     return found
 
@@ -141,17 +142,18 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        if not persistent_volumes(row.spec):
+        yield from folder_warnings(view, service, settings)
+        if not backed_up_data(row.spec, service.settings):
             yield WarningView(
                 message=f"{service.name} has a backup schedule but no volume",
-                hint="mount a named volume, or remove the backup setting",
+                hint="mount a named volume, name a bind mount in `backup.folders`, or remove the backup setting",
             )
             continue
         if settings.to not in targets and (settings.to or len(targets) != 1):
             what = f"to the target {settings.to}, which does not exist" if settings.to else _why_no_target(len(targets))
             hint = f"run `stackd backup target add {settings.to or 'NAME'} DIR`, or use a target from `stackd backup target ls`"
             yield WarningView(message=f"{service.name} is set to be backed up {what}", hint=hint)
-        yield from _new_volume_warnings(view, service, persistent_volumes(row.spec), target_name(view, settings))
+        yield from _new_volume_warnings(view, service, backed_up_data(row.spec, service.settings), target_name(view, settings))
         if missing := _without_restic(view, service):
             where = ", ".join(missing)
             yield WarningView(

@@ -33,8 +33,9 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.data_operations import ReturningVolume
 from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.values import BackupTarget, Principal
+from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     copy_on,
@@ -49,6 +50,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.choice import Choice
 from stackd.manager.volumes.dumps import dump_of
+from stackd.manager.volumes.folders import folder_access
 from stackd.manager.volumes.histories import own_snapshots, pointer_of, snapshot_tags
 from stackd.manager.volumes.member_holds import MemberHold
 from stackd.manager.volumes.owners import is_trial
@@ -59,7 +61,7 @@ POINTER_WAIT_SECONDS = 20.0
 
 _NAME_TAKEN = "backup.volume.exists"
 
-_CLEAN_FAILURES = ("backup.repository.", "backup.restic.", "backup.snapshot.", "backup.volume.busy")
+_CLEAN_FAILURES = ("backup.repository.", "backup.restic.", "backup.snapshot.", "backup.volume.busy", "backup.folder.")
 """Error code prefixes of failed restores that the node has cleaned up after. After any other error, partly restored volumes may
 remain.
 """
@@ -166,6 +168,7 @@ class VolumeBackups:
             before=before,
             stops=stops,
             tags=(*tags, *([BEFORE_UPDATE_TAG] if is_checkpoint else ()), *snapshot_tags(self._view, copy)),
+            access=folder_access(self._view, copy.name, copy.node_id),
         )
         try:
             made: BackupResult | None = None
@@ -282,6 +285,8 @@ class VolumeBackups:
             names_for_replaced_data(self._view, saved.name, saved.snapshot),
             self.unseal(self.target(saved.target)),
         )
+        if is_folder(saved.name):  # it is downloaded only once its users have stopped
+            return next(names)
         while True:
             operation = Restore(snapshot=saved.snapshot, into=next(names), token=token)
             try:
@@ -339,6 +344,8 @@ class VolumeBackups:
         name that the cluster does not manage.
         """
         operations, repository = self.operations(record.node), self.unseal(target)
+        if (access := folder_access(self._view, operation.over, record.node)) is not None:
+            operation = msgspec.structs.replace(operation, access=access, only_if_empty=record.principal == SYSTEM)
         names = filter(None, (operation.into, operation.over))
         created = tuple(name for name in names if self._view.volumes.get(f"{name}@{record.node}") is None)
         started = msgspec.structs.replace(record, created=created, stage="started")

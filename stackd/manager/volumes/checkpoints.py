@@ -13,6 +13,7 @@ from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.state.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.model import Stack
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.stack_data import active_rehearsal, active_rollback, copies_in_use, stack_data, volumes_of
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM
@@ -63,7 +64,7 @@ class CheckpointTaker:
                 continue
             report = ReportCheckpoint(stack=stack, at=pending.at, volumes=pending.volumes)
             try:
-                saved = [await self._save(stack, copy) for copy in copies_in_use(self._writer.view, pending.volumes)]
+                saved = [await self._save(stack, copy) for copy in _copies_to_save(self._writer.view, stack, pending)]
             except StackdError as error:
                 failing_since = failing_since or self._writer.now
                 if is_transient(error) and self._writer.now < failing_since + PATIENCE:
@@ -86,6 +87,13 @@ class CheckpointTaker:
         (made,) = [step async for step in steps if isinstance(step, VolumeBackup)]
         lineage = identity_of(copy).lineage
         return SavedVolume(name=copy.name, lineage=lineage, target=target.name, snapshot=made.snapshot, at=made.at)
+
+
+def _copies_to_save(view: View, stack: str, pending: Checkpoint) -> list[Volume]:
+    """Return a checkpoint's copies, without the folders that other stacks have at the same path on other nodes."""
+    own = {one.name for one in view.services_of_stack(stack)}
+    copies = copies_in_use(view, pending.volumes)
+    return [copy for copy in copies if not is_folder(copy.name) or any(one.service in own for one in copy.holders)]
 
 
 def _is_changing(view: View, pending: Checkpoint) -> bool:

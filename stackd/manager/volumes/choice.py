@@ -13,6 +13,7 @@ from stackd.base.errors import Refused
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
@@ -136,6 +137,8 @@ def _why_attended(view: View, service: Service, entry: Snapshot, listing: Sequen
         origin = "" if _is_own(view, entry) else _foreign_origin(view, service, entry, listing)
     if origin:
         return f"its snapshot {entry.id} comes from {origin}, so an admin has to restore it"
+    if is_folder(entry.volume) and _is_own(view, entry):
+        return "outside a rebuild, only an admin restores a host folder"
     if snapshot.dump is not None:
         return f"its snapshot {entry.id} has a dump that must be loaded, and its other files may be inconsistent"
     return ""

@@ -16,6 +16,7 @@ from stackd.base.time import MINUTE
 from stackd.engine.admit.data_inputs import (
     ReportSurvey,
 )
+from stackd.engine.state.backup_folders import backed_up_data
 from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.data_history import (
     awaits_survey,
@@ -30,7 +31,6 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.model import Cluster, Service
 from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import NodeStatus, Volume
 from stackd.engine.state.values import BackupTarget, NodeState, PauseReason
 from stackd.manager.core.controller import Controller
@@ -81,7 +81,7 @@ class TargetSurveyor:
         view = self._writer.view
         volumes: dict[str, set[str]] = {}
         for service in (service for stack in stacks for service in stack.services):
-            names = {name for name in persistent_volumes(service.task) if is_new(view, name)}
+            names = {name for name in backed_up_data(service.task, service.settings) if is_new(view, name)}
             if names and service.settings.backup and (target := target_name(view, service.settings.backup)):
                 volumes.setdefault(target, set()).update(names)
         with suppress(TimeoutError, Unavailable):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import posixpath
+
 from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.mounts import is_node_local
@@ -12,12 +14,33 @@ from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 def check_volumes(document: StackDocument, problems: PathProblems) -> None:
     for service in document.services.values():
         _check_restore(document, service, problems)
+        _check_folders(service, problems)
         if mode_of(service) is not ServiceMode.REPLICATED or settings_of(service).update.order is not UpdateOrder.START_FIRST:
             continue
         if name := _node_local_volume(document, service):
             path = f"{service.path}.deploy.update_config.order"
             message = f'{path}: start-first is ignored, because the old and new task would both write to the volume "{name}"'
             problems.warning("spec.update.volume", message, path, "use order: stop-first, or remove the key")
+
+
+def _check_folders(service: ServiceDocument, problems: PathProblems) -> None:
+    """Refuse the entries of `backup.folders` that aren't the service's own writable bind mounts."""
+    binds = [one.value for one in service.volumes if one.value.type == MountType.BIND and not one.value.read_only]
+    for name in service.extension.backup.folders if service.extension.backup is not None else ():
+        mount = next((one for one in binds if name in map(posixpath.normpath, (one.source, one.target))), None)
+        if mount is None:
+            why, hint = "is not a writable bind mount of the service", "name one by its path on the host or in the container"
+        elif not name.startswith("/"):
+            why, hint = "is a relative path", f"name it by its path in the container: {mount.target}"
+        elif "{{" in mount.source or "@" in mount.source:
+            why, hint = "has a template or @ in its host path", "use a plain path, or a named volume"
+        elif mode_of(service) in GLOBAL_MODES:
+            why, hint = "is not data, because the service is global", "use a named volume"
+        else:
+            continue
+        problems.error(
+            "spec.backup.folder", f'{service.path}: the backup folder "{name}" {why}', f"{service.path}.x-stackd", hint
+        )
 
 
 def _check_restore(document: StackDocument, service: ServiceDocument, problems: PathProblems) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import posixpath
+
 from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.stack import BackupSettings, Keep
@@ -34,7 +36,12 @@ def read_backup(value: Value) -> BackupSettings | None:
         before=before,
         stops=stops,
         before_update=fields.read("before_update", Value.boolean, None),
+        folders=fields.read("folders", _paths, ()),
     )
+
+
+def _paths(value: Value) -> tuple[str, ...]:
+    return tuple(posixpath.normpath(text) for text in value.distinct_texts())
 
 
 def _keep(value: Value) -> Keep:

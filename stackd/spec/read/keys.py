@@ -180,7 +180,7 @@ VOLUMES_EXTENSION = _keys("when_lost when_missing host_folders shared")
 
 RUN = _keys("schedule time_zone timeout")
 
-BACKUP = _keys("to schedule time_zone keep before hold before_update")
+BACKUP = _keys("to schedule time_zone keep before hold before_update folders")
 
 REHEARSE = _keys("schedule time_zone services check timeout")
 

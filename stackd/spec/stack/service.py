@@ -122,7 +122,7 @@ class BackupSettings(Record):
     `schedule` is a cron expression. `to` names the storage to back up to ("" if the cluster has only one). `before` is a
     command to run in a task before each backup. Without that command, tasks are paused briefly, or stopped if `stops` is set.
     With `before_update`, a deployment that changes a user of the volumes waits for a backup. None is like False, but
-    leaves the base file's value in an override file.
+    leaves the base file's value in an override file. `folders` names bind mounts, by their host or container paths.
     """
 
     schedule: str
@@ -132,6 +132,7 @@ class BackupSettings(Record):
     before: str = ""
     stops: bool = False
     before_update: Annotated[bool | None, since(7)] = None
+    folders: Annotated[tuple[str, ...], since(8)] = ()
 
 
 DRAIN_ORDER_LEVEL = 7

@@ -51,7 +51,9 @@ class FakeNode:
         )
         self._workers = [worker]
         self.inventory = VolumeInventory(self, MemoryTaskStates(), bool)
-        self.keeper = VolumeBackupRunner(self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
+        self.keeper = VolumeBackupRunner(
+            self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east", place / "own"
+        )  # type: ignore[arg-type]
 
     # Executor interface.
 

@@ -50,13 +50,14 @@ class Site:
         return [words.get(word, word) for word in block.command(number).removesuffix(" --node east").split()[1:]]
 
     @contextmanager
-    def new_hosts(self, number):
+    def new_hosts(self, number, program=None):
         """Provide hosts with names and addresses that were never used, and destroy them with their disks."""
         part = copy.copy(self.network)
         part.hosts = [self.network.add_host(len(self.network.hosts)) for _ in range(number)]
         with cluster_of(number, network=part, started=False) as self.cluster:
             for node in self.cluster.nodes:
                 node.environment = {"STACKD_RESOLVE_IMAGE": "changed"} if self.registry else {}
+                node.program = program or node.program
             self.cluster.start()
             yield self.cluster
 
@@ -92,6 +93,14 @@ class Site:
         assert len(commands) == len(self.cluster.nodes) - 1
         for number, command in enumerate(commands, 1):
             self.run(*command.split(), "--advertise-addr", self.cluster[number].address, on=number)
+
+    def add_target(self):
+        (self.home / "credentials").write_text("RESTIC_PASSWORD=swordfish\n")
+        self.run("backup", "target", "add", "nas", self.home / "nas", "--credentials", self.home / "credentials")
+
+    def run_printed(self, output, start):
+        """Run the first command in `output` that begins with the words `start`."""
+        return self.run(*shlex.split(re.search(f"`stackd ({start}.*?)`", output)[1]))
 
     def request(self, method="GET"):
         target = ("--resolve", f"shop.test:443:{self.cluster[0].host_of.address}", "https://shop.test/")
@@ -143,8 +152,7 @@ def shop(site):
 def open_shop(site):
     """Set the shop up by hand, with the database on the last host, and take five orders."""
     first, last = site.cluster[0], site.cluster[-1]
-    (site.home / "credentials").write_text("RESTIC_PASSWORD=swordfish\n")
-    site.run("backup", "target", "add", "nas", site.home / "nas", "--credentials", site.home / "credentials")
+    site.add_target()
     user, password = docker_registry.USER.split(":")
     login = RegistryLogin(registry=site.registry, user=user, password=password, authority=(site.home / "ca.crt").read_text())
     with first.client() as client:
@@ -248,8 +256,7 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
         planned = site.run("plan", "--rebuild", "-o", "json").json()["command"]
         done = site.run(*shlex.split(planned.replace("FILE", str(site.key)))[1:])
         assert "The rebuild is done" in done.out
-        (command,) = re.findall("`stackd (.*?)`", done.out)
-        site.run(*shlex.split(command))
+        site.run_printed(done.out, "user add")
         assert cluster.eventually(lambda: cluster[0].running_tasks("app_web"), "it runs")[0].node == cluster[1].name
         site.run("plan", "--rebuild", "--exit-code")
 

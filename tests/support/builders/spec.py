@@ -155,7 +155,7 @@ services:
       update: {progress_deadline: 1h, group: web, max_crashes: 3, unless_data: [update_config.order]}
       unhealthy: keep
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,
-        before_update: true}
+        before_update: true, folders: [/new]}
       route: 'shop.example.com:8080'
   db:
     extends: {service: base}

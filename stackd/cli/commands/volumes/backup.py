@@ -50,6 +50,7 @@ def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
 
     `stackd volume restore` and `volume release` pause them, so that a backup doesn't overwrite a restored database dump or
     displace good snapshots. Resume them once you have checked the data. A backup that was missed meanwhile is made at once.
+    From then on, a rebuild restores this cluster's snapshots of the volumes, so don't run this on a trial rebuild.
     """
     with invocation.daemon() as daemon:
         for name in volumes:

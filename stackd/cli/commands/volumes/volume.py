@@ -146,7 +146,7 @@ def rm(invocation: Invocation, name: str, node: str) -> None:
 @host_option
 @pass_invocation
 def backup(invocation: Invocation, name: str, to: str, node: str, before: str, stop: bool) -> None:
-    """Back up a volume while its service is running.
+    """Back up a volume or host folder while its service is running.
 
     The volume is first read while the service runs. The service is then paused for a few seconds while the changes are read. If
     the volume hasn't changed since its last backup, the service isn't paused. Without --before or --stop, the `before` and
@@ -225,7 +225,7 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
 )
 @click.argument("name")
 @click.option(
-    "--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the latest of the volume's own history)."
+    "--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the last one that was made or restored)."
 )
 @click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
 @click.option("--to", default="", metavar="NODE", help="Node to restore to (default: the volume's current node).")
@@ -250,7 +250,7 @@ def restore(
     detach: bool,
     timeout: Duration,
 ) -> None:
-    """Restore a volume from a snapshot.
+    """Restore a volume or host folder from a snapshot.
 
     The service is stopped briefly after the data has been downloaded. The previous content is kept as a separate volume. With
     --to, the service moves to that node. Scheduled backups pause until `stackd backup resume`, and the retention policy
@@ -271,7 +271,9 @@ def restore(
         click.echo(document("RestoredVolume", restored))
         return
     click.echo(f"{restored.volume} on {restored.node}: snapshot {restored.snapshot}, made {ago(restored.at, invocation.now())}")
-    if restored.kept:
+    if restored.kept.startswith("/"):
+        click.echo(f"The previous content is kept in {restored.kept} on {restored.node}.", err=True)
+    elif restored.kept:
         click.echo(
             f"The previous content is kept in {restored.kept}; run `stackd volume rm {restored.kept}` to delete it.", err=True
         )

@@ -1,0 +1,81 @@
+"""A node's own checks when it backs up and restores a host folder. Uses real restic and fake tasks."""
+
+import subprocess
+
+import pytest
+
+from stackd.api.agent.volumes import BackUp, FolderAccess, Restore
+from stackd.base.errors import StackdError
+from stackd.spec.stack import Mount, MountType
+from tests.integration.backup.test_volume_backup_runner import ignore_progress, run_scenario
+
+pytestmark = pytest.mark.needs("restic")
+
+
+def access_to(path, allowed="host", read_only=False):
+    mount = Mount(type=MountType.BIND, source=str(path), target="/data", read_only=read_only)
+    return FolderAccess(service="db", mounts=(mount,), allowed=(allowed,))
+
+
+@pytest.fixture(params=["directory", pytest.param("mount point", marks=pytest.mark.needs("root"))])
+def folder(request, tmp_path):
+    (path := tmp_path / "db").mkdir()
+    if request.param == "mount point":
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", path], check=True)
+    yield path
+    if request.param == "mount point":
+        subprocess.run(["umount", path], check=True)
+
+
+def test_restore_goes_to_the_requested_folder_keeps_its_content_and_follows_no_link(tmp_path, folder):
+    async def scenario(node, restic, outside):
+        await restic.open()
+        (original := tmp_path / "original").mkdir(mode=0o750)
+        (original / "rows").write_text("saved")
+        (original / "out").symlink_to(outside)
+        order = BackUp(volume=str(original), label=str(folder), access=access_to(original))
+        made = await node.keeper.back_up(restic, order, ignore_progress)
+        assert (made.size_bytes, node.paused) == (len("saved"), 1)
+
+        (original / "rows").write_text("later")
+        (folder / "rows").symlink_to(outside / "table")
+        fields = {"snapshot": made.snapshot, "into": f"{folder}.before", "over": str(folder), "access": access_to(folder)}
+        with pytest.raises(StackdError, match="already has files"):
+            await node.keeper.restore(restic, Restore(**fields, only_if_empty=True), ignore_progress)
+        for _ in range(2):
+            assert (await node.keeper.restore(restic, Restore(**fields, token="once"), ignore_progress)).kept
+        assert [path.read_text() for path in (folder / "rows", original / "rows", outside / "table")] == [
+            "saved",
+            "later",
+            "one",
+        ]
+        assert ((folder / "out").readlink(), (tmp_path / "db.before/rows").readlink()) == (outside, outside / "table")
+        assert (folder.stat().st_mode & 0o777, node.stopped) == (0o750, 1)
+
+    run_scenario(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "why"),
+    [
+        ("link", {}, "is a link"),
+        ("link/data", {}, "is a link"),
+        ("volumes", {"read_only": True}, "not a writable bind mount"),
+        ("volumes/../volumes", {}, "not a writable bind mount"),
+        ("volumes", {"allowed": "/srv"}, "not allowed this path"),
+        ("own/raft", {}, "stackd's data directory"),
+    ],
+)
+def test_node_refuses_a_folder_before_it_holds_any_task(tmp_path, name, options, why):
+    async def scenario(node, restic, _):
+        (tmp_path / "link").symlink_to(tmp_path / "volumes")
+        access = access_to(path := f"{tmp_path}/{name}", **options)
+        with pytest.raises(StackdError, match=why):
+            await node.keeper.back_up(restic, BackUp(volume=path, label=path, access=access), ignore_progress)
+        with pytest.raises(StackdError, match=why):
+            await node.keeper.restore(
+                restic, Restore(snapshot="a", into=f"{path}.b", over=path, access=access), ignore_progress
+            )
+        assert (node.paused, node.stopped) == (0, 0)
+
+    run_scenario(tmp_path, scenario)
