@@ -31,6 +31,7 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
+from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
@@ -144,8 +145,7 @@ class TaskSet:
         return [
             runner
             for runner in self._runners.values()
-            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING
-            and volume in data_names(runner.spec, runner.status)
+            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING and _uses(runner, volume)
         ]
 
     @asynccontextmanager
@@ -398,7 +398,7 @@ class TaskSet:
         return any((other.stack, other.service) == service for other in stopping)
 
     def _uses_locked_volume(self, task: TaskProgress) -> bool:
-        return self._volume_locks.total() > 0 and any(self._volume_locks[one] for one in data_names(task.spec, task.status))
+        return any(locks > 0 and _uses(task, name) for name, locks in self._volume_locks.items())
 
     def _on_status(self, status: TaskStatus) -> None:
         self._status_changed.set()
@@ -456,3 +456,7 @@ def _leftover(task_id: TaskId, node_id: NodeId) -> StoredTask:
         status=status,
     )
     return StoredTask(assignment=assignment, spec=TaskSpec(container=ContainerSpec(image="")), status=status)
+
+
+def _uses(task: TaskRunner | TaskProgress, data: str) -> bool:
+    return data in data_names(task.spec, task.status) or reaches_folder(task.spec, data)

@@ -22,6 +22,7 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
 from stackd.engine.state.data_history import (
     data_history,
@@ -240,6 +241,9 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
     restarted = []
     for task in draft.tasks_of_node(node):
         uses = not set(volumes).isdisjoint(data_of_task(draft, task))
+        uses = uses or (
+            (row := draft.specs.get(task.spec)) is not None and any(reaches_folder(row.spec, name) for name in volumes)
+        )
         if uses and is_live(task) and not is_terminal(draft.status_of(task.id).state):
             affected.setdefault(task.service_id, set()).add(slot_key(task))
     for service_id in sorted(affected):
