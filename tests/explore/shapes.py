@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import dataclass
+from itertools import product
 from typing import NamedTuple
 
 from tests.explore.pairwise import covering_rows
@@ -90,6 +91,9 @@ class Shape:
     has_rows: bool = False
     migrates_rows: bool = False
     is_declared: bool = False
+    is_usual: bool = False
+    """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
+    has_line: bool = False
     on_docker: bool = False
     reverts: bool = False
     gate: str = ""
@@ -103,6 +107,11 @@ class Shape:
     def has_data(self):
         return self.has_volume or self.has_rows
 
+    @property
+    def listens(self):
+        """Return True if only its socket shows that `web` is ready."""
+        return self.has_route and not self.has_check
+
     def files(self, release, program):
         """Return the files of a commit. `program(role, build)` returns the keys that make a service run that program."""
         stack = {"services": self.services(release, program)}
@@ -111,6 +120,8 @@ class Shape:
         if self.dialect != "swarm":
             stack["x-stackd"] = {"dialect": self.dialect}
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
+        if self.has_line:
+            stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": "1.2"}
         if release.secret:
             stack["secrets"] = {"token": {"file": "./token"}}
             stack["services"]["web"]["secrets"] = ["token"]
@@ -163,6 +174,8 @@ class Shape:
         if self.monitor != DEFAULT_MONITOR_SECONDS:
             pace["monitor"] = f"{self.monitor}s"
         placement = {"constraints": ["node.labels.retired != true", *placement.get("constraints", ())]}
+        if self.is_usual:
+            return {"replicas": replicas, "placement": placement}
         return ({"mode": "global"} if self.is_global else {"replicas": replicas}) | {
             "placement": placement | ({"max_replicas_per_node": 1} if self.one_per_node else {}),
             "restart_policy": {"max_attempts": self.max_attempts},
@@ -232,6 +245,15 @@ def _generate():
         yield Shape(".".join(("web", *(word for word, item in OPTIONS.items() if item in row.items()))), **row)
 
 
+def _usual():
+    """Yield the service that most people write, with and without the `defaults` line, a volume and Docker."""
+    for line, volume, docker in product((False, True), repeat=3):
+        name = "usual" + ".defaults" * line + ".volume" * volume + ".docker" * docker
+        safe = {"order": "start-first", "failure_action": "rollback"} if line and not volume else {}
+        options = {"has_line": line, "has_volume": volume, "on_docker": docker}
+        yield Shape(name, replicas=1, is_usual=True, has_route=True, has_check=False, **options, **safe)
+
+
 def shape_named(name):
     """Return a listed shape, or `web` with any options. Raises ValueError."""
     if listed := SHAPES.get(name) or TWIN_SHAPES.get(name):
@@ -262,6 +284,7 @@ SHAPES = {
         Shape("migrated", replicas=1, has_rows=True, migrates_rows=True, reverts=True, prelude=("add-target", "good")),
         Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
         *_generate(),
+        *_usual(),
     )
 }
 

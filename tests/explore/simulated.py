@@ -19,6 +19,7 @@ from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import RemoveNode, UpdateNode
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, RevisionState
 from stackd.gitops.reader import StackReader
@@ -145,6 +146,7 @@ class SimulatedWorld:
             "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
             "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
             "stackd.daemon.roles.sources.SourceDeployer": partial(SourceDeployer, off_loop=_call_directly),
+            "stackd.agent.tasks.listener_wait.PAUSE_MIN_SECONDS": 0.5,
             "asyncio.to_thread": _call_directly,
         }
         with ExitStack() as patches:
@@ -248,9 +250,16 @@ class SimulatedWorld:
         await asyncio.sleep(0.02)
         return command
 
+    def _told_routes(self):
+        return [route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites]
+
+    def holds_requests(self):
+        """Return True if the proxies are told to let requests wait."""
+        return bool(routes := self._told_routes()) and all(route.waits for route in routes)
+
     def backends(self):
         """Return the processes to which the proxies are told to send requests, each with the port, by task."""
-        routes = (route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites)
+        routes = self._told_routes()
         return {
             one.task: (self._processes[one.task], (one.listener or route).port) for route in routes for one in route.servers
         }
@@ -291,6 +300,8 @@ class SimulatedWorld:
         if role == "cron":
             return ImageBehaviour(exits_after=1)
         shape, has_check = self._shape, role != "web" or self._shape.has_check
+        if role == "web" and shape.listens:
+            return _listening_behaviour(build, HEALTHY_SECONDS + shape.monitor)
         if build.kind == "crash":
             return ImageBehaviour(start_seconds=_NEVER * has_check, exits_after=1, exit_code=1)
         if build.kind == "sick":
@@ -313,7 +324,8 @@ class SimulatedWorld:
         if is_broken := self.now() < self._broken_until.get((role, build), 0):
             container.healthy_at += _NEVER * ("healthcheck" in self.program(role, build))
             self._loop.call_later(1, host.end, container, 137)
-        healthy_at = math.inf if is_broken or build.kind == "crash" else container.healthy_at
+        never_serves = is_broken or build.kind in ("crash", "unreachable")
+        healthy_at = math.inf if never_serves else max(container.healthy_at, container.listens_at)
         process = Process(container.slot.partition("_")[0], role, build, self._hosts.index(host), healthy_at)
         process.slot, process.secret = container.slot, b"".join(container.secrets).decode()
         self._processes[container.task_id] = process
@@ -352,6 +364,12 @@ class SimulatedWorld:
         else:
             await self.cluster.kill_agent(self.cluster.nodes[node])
             self.cluster.nodes[node].reboot()
+
+
+def _listening_behaviour(build, watched_seconds):
+    socket = ListeningSocket(port=build.port, address="127.0.0.1" if build.kind == "unreachable" else "0.0.0.0")
+    lifetime = {"crash": 1, "late-crash": watched_seconds - 1, "slow-crash": watched_seconds + 1}.get(build.kind)
+    return ImageBehaviour(sockets=(socket,), listen_seconds=HEALTHY_SECONDS, exits_after=lifetime, exit_code=1)
 
 
 def _definition(container, settings):
