@@ -11,6 +11,7 @@ Tests that use them need `applications`; `postgres_image` needs `postgres` inste
 from __future__ import annotations
 
 import functools
+import shutil
 import tarfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path, PurePath
@@ -102,6 +103,25 @@ if [ "$(id -u)" = 0 ]; then exec gosu www-data "$@"; fi
 exec "$@"
 """
 
+_GITEA_ENTRYPOINT = """#!/bin/sh
+set -e
+cat > /data/app.ini <<END
+[server]
+HTTP_ADDR = ${HTTP_ADDR:-0.0.0.0}
+OFFLINE_MODE = true
+DISABLE_SSH = true
+[database]
+DB_TYPE = sqlite3
+SQLITE_TIMEOUT = 30000
+[security]
+INSTALL_LOCK = true
+[cron.update_checker]
+ENABLED = false
+END
+chown www-data /data /data/app.ini
+exec gosu www-data "$@"
+"""
+
 _RUNIT_INIT = """#!/bin/sh
 [ $$ = 1 ] || { echo "init: fatal: can only run as pid 1" >&2; exit 100; }
 exec runsvdir -P /etc/service
@@ -173,6 +193,22 @@ def gunicorn_image(name: str = "app:1", *extra: bytes) -> bytes:
         Cmd=["gunicorn", "--bind", "0.0.0.0:8000", "--access-logfile", "-", "app"],
         WorkingDir="/app",
         ExposedPorts={"8000/tcp": {}},
+    )
+
+
+def gitea_image(name: str = "gitea:1", *extra: bytes) -> bytes:
+    """Return Gitea on port 3000 of HTTP_ADDR, with its SQLite database in /data. It needs `gitea` and `git`."""
+    program = Path(shutil.which("gitea") or "gitea")
+    files = _layer(
+        {*_programs("/usr/bin/git"), *shared_libraries([program])}, {ENTRYPOINT: _GITEA_ENTRYPOINT}, {"/data": "root"}
+    )
+    return _image(
+        name,
+        (files, layer(entry("usr/local/bin/gitea", program.read_bytes(), mode=0o755)), *extra),
+        Env=[f"PATH={PATH}", "USER=www-data", "GITEA_WORK_DIR=/data"],
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["gitea", "--config", "/data/app.ini", "web"],
+        ExposedPorts={"3000/tcp": {}},
     )
 
 
