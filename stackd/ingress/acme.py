@@ -30,6 +30,8 @@ from stackd.util.http import Redirects, opener, retry_after_seconds, tls_context
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 """Directory URL of Let's Encrypt. It is used only by clusters that configure an ACME email address but no other ACME server."""
 
+LETS_ENCRYPT_STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
+
 TIMEOUT_SECONDS = 20.0
 MAX_RESPONSE_BYTES = 1024 * 1024
 
@@ -94,6 +96,14 @@ def new_key() -> bytes:
     key = ec.generate_private_key(ec.SECP256R1())
     form = serialization.PrivateFormat.PKCS8
     return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
+
+
+def is_from_staging(chain: bytes) -> bool:
+    """Return True if the test CA of Let's Encrypt has issued a chain's leaf certificate."""
+    try:
+        return "(STAGING) Let's Encrypt" in x509.load_pem_x509_certificates(chain)[0].issuer.rfc4514_string()
+    except ValueError:
+        return False
 
 
 def validity_period(chain: bytes) -> tuple[Instant, Instant]:

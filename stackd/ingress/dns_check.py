@@ -49,6 +49,11 @@ def has_txt_record(name: str, text: str, known: Sequence[str] | None = None) -> 
     return False
 
 
+def find_alias(name: str) -> str:
+    """Return the target of a name's CNAME record, or "" if it has none."""
+    return next((one.text for one in _resolve(name, "CNAME", host_resolvers()) if one.kind == "CNAME"), "")
+
+
 def _authoritative_servers(name: str, resolvers: Sequence[str]) -> Iterator[str]:
     """Yield the addresses of the authoritative name servers for the zone that contains `name`."""
     labels = name.rstrip(".").split(".")

@@ -751,6 +751,8 @@ class Certificate(Record, tag="certificate"):
     issued_at: Instant
     renew_at: Instant
     until: Instant
+    directory: Annotated[str, since(8)] = ""
+    """The ACME server that issued it, if that is known."""
 
     @property
     def key(self) -> str:

@@ -45,6 +45,9 @@ from stackd.security.internal_ca import is_private_name
 
 log = logging.getLogger(__name__)
 
+DIRECTORY_LEVEL = 8
+"""Feature level from which a certificate records the ACME server that issued it."""
+
 MAX_CONCURRENT_ORDERS = 8
 """Maximum number of concurrent ACME orders."""
 
@@ -130,8 +133,7 @@ class AcmeOrders:
         """Reschedule each certificate's renewal into the window that the ACME server suggests (ARI). A hash of the certificate
         picks the time within the window, which spreads the renewals.
         """
-        view = self._view()
-        acme = view.cluster.acme if view.cluster is not None else None
+        view, acme = self._view(), self._settings()
         rows = [row for row in view.certificates.values() if row.host and not is_private_name(row.host)]
         if acme is None or not rows:
             return
@@ -149,6 +151,15 @@ class AcmeOrders:
             if renew_at != row.renew_at and self._view().certificates.get(row.host) == row:
                 await self._submit(PutCertificates(certificates=(msgspec.structs.replace(row, renew_at=renew_at),)))
 
+    def _settings(self) -> Acme | None:
+        cluster = self._view().cluster
+        return cluster.acme if cluster is not None else None
+
+    def _with_directory(self, certificate: Certificate, acme: Acme) -> Certificate:
+        cluster = self._view().cluster
+        is_stored = cluster is not None and cluster.feature_level >= DIRECTORY_LEVEL
+        return msgspec.structs.replace(certificate, directory=acme.directory) if is_stored else certificate
+
     def _client(self, acme: Acme) -> AcmeClient:
         return AcmeClient(acme.directory, self._sealer.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
 
@@ -162,14 +173,14 @@ class AcmeOrders:
         """Start or resume the ACME order for a host name's certificate, unless it is waiting to retry after a failure. Raises
         StackdError if its progress cannot be stored.
         """
-        cluster, order = self._view().cluster, self._view().name_orders.get(host)
-        acme = cluster.acme if cluster is not None else None
-        challenge = challenge_for(host, acme) if acme is not None else ""
-        if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
-            return
         async with self._records[dns_record_name(host)], self._order_slots:
+            acme, order = self._settings(), self._view().name_orders.get(host)
+            challenge = challenge_for(host, acme) if acme is not None else ""
+            if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
+                return
             try:
-                certificate = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
+                issued = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
+                certificate = self._with_directory(issued, acme)
                 await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
             except StackdError as error:
                 await self._record_failure(acme, host, error)
@@ -248,9 +259,10 @@ class AcmeOrders:
                 while await self._off_loop(self._shows, name, text) is False:
                     await asyncio.sleep(_DNS_POLL_SECONDS)
         except TimeoutError:
-            raise reachability.DnsNotReady(
-                f"waiting for DNS: the new TXT record of {name} has not reached all name servers"
-            ) from None
+            cause = f"waiting for DNS: the new TXT record of {name} has not reached all name servers"
+            if alias := await self._off_loop(dns_check.find_alias, name):
+                cause = f"{name} is a CNAME for {alias}, which lacks the TXT record; remove it, or let a DNS hook follow it"
+            raise reachability.DnsNotReady(cause) from None
 
     async def _finish(self, client: AcmeClient, order: CertificateOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""
@@ -303,6 +315,9 @@ class AcmeOrders:
         """Store an order's error and its next retry time. An order that the ACME server rejected starts over. After any
         other failure it is resumed, because its certificate may already have been issued.
         """
+        if (present := self._settings()) is None or present.directory != acme.directory:
+            await self._submit(PutCertificates(finished=(host,)))  # the order belongs to a former CA
+            return
         order = self._view().name_orders.get(host) or CertificateOrder(host=host)
         now, trouble = self._clock.now(), error.message
         if isinstance(error, AcmeError) and error.is_rejection:

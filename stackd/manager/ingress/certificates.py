@@ -6,17 +6,22 @@ Progress is stored immediately, so a new leader continues where the previous one
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
+
+from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
+from stackd.engine.state.host_certificates import covering_wildcard, is_near_expiry
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import dashboard_host, has_ingress_node, routes_of
 from stackd.engine.state.time_jumps import MIN_JUMP
 from stackd.engine.state.view import View
+from stackd.ingress.acme import LETS_ENCRYPT_STAGING, is_from_staging
+from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
-from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.acme_orders import DIRECTORY_LEVEL, AcmeOrders
 from stackd.manager.ingress.custom_certificates import custom_certificate
 from stackd.manager.ingress.key_labels import sealing_label
 from stackd.security import internal_ca
@@ -77,11 +82,15 @@ class CertificateReconciler:
         view, now = self._view(), self._clock.now()
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
-        wanted = wanted_hosts(view)
+        await self._record_directories(view)
+        served = wanted_hosts(view)
+        covered = {host: wildcard for host in served if (wildcard := _reliable_wildcard(view, host, served, now))}
+        wanted = served - covered.keys()
         due = sorted(host for host in wanted if internal_ca.is_private_name(host) and _is_due(view, host, now))
         expired = tuple(
             row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now
         )
+        expired += tuple(host for host, wildcard in sorted(covered.items()) if _is_superseded(view, host, wildcard, now))
         bad, expiries = self._check_secrets(view)
         given_up = tuple(row.host for row in view.name_orders.values() if row.host not in wanted and row.host not in bad)
         failures = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
@@ -94,6 +103,19 @@ class CertificateReconciler:
         self._orders.set_hosts(
             sorted(host for host in wanted if not internal_ca.is_private_name(host) and _is_due(view, host, now))
         )
+
+    async def _record_directories(self, view: View) -> None:
+        """Attribute the certificates from before DIRECTORY_LEVEL to the present CA, so that a later change replaces them."""
+        if view.cluster is None or (acme := view.cluster.acme) is None or view.cluster.feature_level < DIRECTORY_LEVEL:
+            return
+        hosts = [row.host for row in view.certificates.values() if row.host and not row.directory]
+        hosts = [host for host in hosts if not internal_ca.is_private_name(host)]
+        for first in range(0, len(hosts), CERTIFICATES_PER_ENTRY):
+            rows = tuple(
+                replace(row, directory=LETS_ENCRYPT_STAGING if is_from_staging(row.chain) else acme.directory)
+                for row in filter(None, map(view.certificates.get, hosts[first : first + CERTIFICATES_PER_ENTRY]))
+            )
+            await self._submit(PutCertificates(certificates=rows))
 
     def _check_secrets(self, view: View) -> tuple[dict[str, CertificateOrder], tuple[tuple[str, Instant], ...]]:
         """Read the user-supplied TLS certificates of all routes. Return an error record for each host name whose secret is
@@ -144,9 +166,35 @@ def _issued(root: bytes, key: bytes, hosts: Sequence[str], now: Instant) -> list
     return [internal_ca.issue(root, key, host, now) for host in hosts]
 
 
+def _reliable_wildcard(view: View, host: str, served: Set[str], now: Instant) -> str | None:
+    """Return the wildcard name that makes an order for `host` unnecessary: it has or is getting a good certificate."""
+    wildcard, acme = covering_wildcard(view, host), view.cluster.acme if view.cluster is not None else None
+    if wildcard is None or wildcard not in served or acme is None or internal_ca.is_private_name(host):
+        return None
+    has_failed = (order := view.name_orders.get(wildcard)) is not None and bool(order.next_try)
+    return wildcard if _is_good(view, wildcard, now) or (challenge_for(wildcard, acme) and not has_failed) else None
+
+
+def _is_superseded(view: View, host: str, wildcard: str, now: Instant) -> bool:
+    """Return True if a name's own certificate would be renewed now, and the wildcard's can serve instead."""
+    return host in view.certificates and _is_due(view, host, now) and _is_good(view, wildcard, now)
+
+
+def _is_good(view: View, host: str, now: Instant) -> bool:
+    certificate = view.certificates.get(host)
+    return certificate is not None and not is_near_expiry(certificate, now) and not _is_from_former_ca(view, certificate)
+
+
 def _is_due(view: View, host: str, now: Instant) -> bool:
-    """Return True if a certificate is missing or old, or was issued while the clock was ahead. The cluster time must confirm
-    that, or a clock that is behind would replace good certificates.
+    """Return True if a certificate is missing, old or from a former CA, or was issued while the clock was ahead. The cluster
+    time must confirm that, or a clock that is behind would replace good certificates.
     """
     certificate = view.certificates.get(host)
-    return certificate is None or certificate.renew_at <= now or certificate.issued_at > max(now, view.now) + MIN_JUMP
+    if certificate is None or _is_from_former_ca(view, certificate):
+        return True
+    return certificate.renew_at <= now or certificate.issued_at > max(now, view.now) + MIN_JUMP
+
+
+def _is_from_former_ca(view: View, certificate: Certificate) -> bool:
+    acme = view.cluster.acme if view.cluster is not None else None
+    return acme is not None and certificate.directory not in ("", acme.directory)
