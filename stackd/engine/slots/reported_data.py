@@ -27,6 +27,8 @@ def record_reported_data(draft: Draft, task: Task, before: TaskStatus) -> None:
     `before` is the task's previous status. A late report about a task that was replaced elsewhere changes nothing.
     """
     status, service = draft.status_of(task.id), draft.services.get(task.service_id)
+    if service is not None and status.new_volumes != before.new_volumes:
+        _mark_empty_externals(draft, service, task)
     if not _has_started(status) or (_has_started(before) and before.data == status.data):
         return
     if service is None or service.one_off is not None or task.is_canary or (row := draft.specs.get(task.spec)) is None:
@@ -40,6 +42,14 @@ def record_reported_data(draft: Draft, task: Task, before: TaskStatus) -> None:
     for path in sorted(folders.keys() - {mount.name for mount in status.data}):
         if (copy := copy_on(draft, path, task.node_id)).since and task.created_at > copy.since:
             draft.delete(Volume, copy.key)  # the folder is now on a file server
+
+
+def _mark_empty_externals(draft: Draft, service: Service, task: Task) -> None:
+    stack = draft.stacks.get(service.stack)
+    for name in draft.status_of(task.id).new_volumes:
+        if stack is not None and name in stack.external_volumes and (copy := copy_on(draft, name, task.node_id)).holders:
+            draft.put(replace(copy, started_empty=True))
+            draft.event("volume.created", name, f"the external volume was missing on {copy.hostname}", stack=stack.name)
 
 
 def _has_started(status: TaskStatus) -> bool:

@@ -223,6 +223,7 @@ class Stack(Record, tag="stack"):
     stop: Annotated[Stop | None, since(7)] = None
     """Set while the whole stack is stopped. New services inherit it."""
     data: Annotated[StackData, since(7)] = StackData()
+    external_volumes: Annotated[tuple[str, ...], since(8)] = ()
 
     @property
     def key(self) -> str:

@@ -616,7 +616,8 @@ class IgnoredKey(Record):
 
 
 class StackKeys(Record):
-    """The keys in a stack file that stackd continues to ignore when `stack` is deployed."""
+    """What a stack's file says beside its definition: the keys that stay ignored, and the volumes marked `external`."""
 
     stack: str
     ignored: tuple[IgnoredKey, ...] = ()
+    external_volumes: Annotated[tuple[str, ...], since(8)] = ()

@@ -21,6 +21,7 @@ from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
 from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.task_data import TASK_DATA_LEVEL
 from stackd.engine.state.values import IgnoredKey, StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
@@ -51,7 +52,13 @@ def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: Prepar
     for stack, manifest in zip(stacks, prepared.manifests, strict=True):
         decided = [decider.decide(stack.name, *pair) for pair in zip(stack.services, manifest.services, strict=True)]
         manifests.append(replace(manifest, services=tuple(service for service, _ in decided)))
-        ignored.append(StackKeys(stack=stack.name, ignored=tuple(key for _, keys in decided for key in keys)))
+        ignored.append(
+            StackKeys(
+                stack=stack.name,
+                ignored=tuple(key for _, keys in decided for key in keys),
+                external_volumes=stack.external_volumes if decider.level >= TASK_DATA_LEVEL else (),
+            )
+        )
     used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)
     applied = replace(prepared, manifests=tuple(manifests), specs=tuple(decider.specs[digest] for digest in used))
     return KeyDecision(applied, tuple(ignored) if decider.can_record else (), refusal_of(decider.violations))
@@ -73,13 +80,13 @@ class _Decider:
     def __init__(self, view: View, specs: Iterable[SpecRow]) -> None:
         self.specs = {row.digest: row for row in specs}
         self.violations: list[Violation] = []
-        self._level = view.cluster.feature_level if view.cluster is not None else 1
-        self.can_record = self._level >= COMPOSE_KEYS_LEVEL
+        self.level = view.cluster.feature_level if view.cluster is not None else 1
+        self.can_record = self.level >= COMPOSE_KEYS_LEVEL
         self._view = view
 
     def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
         """Return the service to deploy, and those of its Compose keys that stay ignored."""
-        if manifest.settings.drain_stop_first and self._level < DRAIN_ORDER_LEVEL:  # it is the default at that level
+        if manifest.settings.drain_stop_first and self.level < DRAIN_ORDER_LEVEL:  # it is the default at that level
             manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not (service.compose_keys or has_seeds or service.implied_lifecycle):
@@ -108,7 +115,7 @@ class _Decider:
         if present is not None and (row := self._view.specs.get(present.submitted.spec)) is not None:
             return bool(row.spec.lifecycle)
         described = (status.description.features for status in self._view.node_statuses.values())
-        return self._level >= LIFECYCLE_LEVEL and all(LEVEL_7_SPECS in features for features in described if features)
+        return self.level >= LIFECYCLE_LEVEL and all(LEVEL_7_SPECS in features for features in described if features)
 
     def _still_ignored(
         self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]

@@ -22,14 +22,16 @@ from stackd.engine.state.volume_copies import (
     node_argument,
 )
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.data_warnings import data_warnings
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.volumes.views import volume_view
 
 
 def data_problems(view: View, now: Instant) -> Iterator[ProblemView]:
-    """Yield the disputed volumes, the nodes that run on two hosts, and what is left to do after a cluster restore."""
+    """Yield disputed and endangered data, the nodes that run on two hosts, and what is left to do after a cluster restore."""
     disputed = sorted(filter(is_disputed, view.volumes.values()), key=lambda copy: (bool(copy.holders), copy.key))
     yield from (_dispute(view, copy, now) for copy in {copy.name: copy for copy in disputed}.values())
+    yield from data_warnings(view)
     yield from _duplicates(view)
     yield from _unreported_nodes(view)
     yield from _lost_images(view)

@@ -10,13 +10,15 @@ from stackd.base.ids import NodeId
 from stackd.engine.schedule.host_groups import HostGroups, TieKind
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import host_folders
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import is_folder, writable_folders
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import reports_data
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.views.warnings import describe_placement
 from stackd.spec.stack import MountType, TaskSpec
+from stackd.spec.stack.service import HostFolders
 
 _EFFECTS = {
     TieKind.BRIDGE: (ACT, "they can't reach each other on it"),
@@ -67,17 +69,21 @@ def data_left_behind(before: View, after: View, tasks: Iterable[Task]) -> tuple[
         service, row = before.services.get(task.service_id), before.specs.get(task.spec)
         if service is None or row is None or not (task.slot and task.node_id and is_live(task)) or service.iteration:
             continue
-        if data := ", ".join(_untracked_data(row.spec)):
+        if data := ", ".join(_movable_data(before, service, task, row.spec)):
             nodes = {one.node_id for one in after.tasks_in_slots(service.id, {slot_key(task)}) if one.node_id and is_live(one)}
             if nodes - {task.node_id}:
                 lines.add(f"{service.name} moves to another node, and leaves on {node_name(before, task.node_id)}: {data}")
     return tuple(sorted(lines))
 
 
-def _untracked_data(spec: TaskSpec) -> Iterator[str]:
-    yield from (f"the host folder {mount.source}" for mount in host_folders(spec) if not mount.read_only)
-    for mount in spec.container.mounts:
-        if mount.type is MountType.VOLUME and not mount.source:
-            yield f"the anonymous volume at {mount.target}"
-    if spec.lifecycle:
+def _movable_data(view: View, service: Service, task: Task, spec: TaskSpec) -> Iterator[str]:
+    """Describe what a task has on its node besides named volumes. Of a node that doesn't report it, assume the worst."""
+    found, is_known = view.status_of(task.id).data, reports_data(view, task.node_id)
+    if service.settings.host_folders is not HostFolders.SYNCED:
+        folders = (one.name for one in found if is_folder(one.name)) if is_known else writable_folders(spec)
+        yield from (f"the host folder {path}" for path in folders)
+    targets = [mount.target for mount in spec.container.mounts if mount.type is MountType.VOLUME and not mount.source]
+    targets += (one.target for one in found if not is_folder(one.name))
+    yield from (f"the anonymous volume at {target}" for target in dict.fromkeys(targets))
+    if spec.lifecycle and not is_known:
         yield "any anonymous volumes of its image"

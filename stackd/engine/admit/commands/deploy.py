@@ -236,7 +236,7 @@ class _Deployment:
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
-        self._ignored_keys = {one.stack: one.ignored for one in given.ignored_keys}
+        self._keys = {one.stack: one for one in given.ignored_keys}
         self._histories = release_histories(draft, given.stack_names if given.back_from else ())
         self._skips_jobs = False
         """True while a stack is rolled back, unless its data no longer has the migrations of the target."""
@@ -374,16 +374,15 @@ class _Deployment:
 
     def _put_stack_row(self, manifest: StackManifest, wrote: bool) -> None:
         draft, present = self._draft, self._draft.stacks.get(manifest.name)
-        ignored_keys = self._ignored_keys.get(manifest.name, present.ignored_keys if present else None)
+        keys = self._keys.get(manifest.name)
+        ignored_keys = keys.ignored if keys else present.ignored_keys if present else None
+        external = keys.external_volumes if keys else present.external_volumes if present else ()
         environment = self._given.environment.name if self._given.environment else present.environment if present else ""
         suffix = self._given.environment.suffix if self._given.environment else present.suffix if present else ""
         preview = preview_after(draft, self._given, manifest, present)
         if present is not None and present.owner == manifest.owner and not wrote:
-            draft.put(
-                msgspec.structs.replace(
-                    present, ignored_keys=ignored_keys, environment=environment, preview=preview, suffix=suffix
-                )
-            )
+            present = msgspec.structs.replace(present, ignored_keys=ignored_keys, external_volumes=external)
+            draft.put(msgspec.structs.replace(present, environment=environment, preview=preview, suffix=suffix))
             return
         self.touched.add(manifest.name)
         if present is None:
@@ -397,6 +396,7 @@ class _Deployment:
                 version=draft.next_version,
                 revision=self.revision_id,
                 ignored_keys=ignored_keys,
+                external_volumes=external,
                 environment=environment,
                 preview=preview,
                 suffix=suffix,

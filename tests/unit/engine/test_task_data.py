@@ -1,0 +1,257 @@
+"""Host folders and kept anonymous volumes are data, one directory has one writer, and hints keep what can be kept."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.agent.volumes import BACKUP_FEATURE
+from stackd.base.time import DAY, SECOND
+from stackd.engine.admit.inputs import MoveVolumes, ReleaseVolume, RemoveStack, RemoveVolume
+from stackd.engine.schedule.fit import why_unfit
+from stackd.engine.slots.reported_data import assumed_data
+from stackd.engine.state.environments import DeployEnvironment
+from stackd.engine.state.node_features import SPEC_FEATURES
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
+from stackd.manager.deploy.plan_failures import node_loss
+from stackd.manager.views.data_warnings import data_warnings, planned_data_warnings
+from stackd.manager.views.placement import verdicts_on
+from stackd.manager.volumes.auto_restore import choose_restore_node
+from stackd.spec.stack import Lifecycle, Mount, MountType, Placement, Resources, ServiceMode, UpdateOrder, WhenLost
+from stackd.spec.stack.service import HostFolders
+from tests.support.builders.engine import QUICK, ToyCluster, settings
+from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
+
+FOLDER = Mount(type=MountType.BIND, source="/srv/db/", target="/data")
+ON_FILE_SERVER = replace(FOLDER, source="/nfs/db")
+ANONYMOUS = Mount(type=MountType.VOLUME, target="/data")
+NAMED = replace(ANONYMOUS, source="shop_data")
+COMPOSE = {"lifecycle": Lifecycle.COMPOSE}
+
+all_kinds = pytest.mark.parametrize("mount", [NAMED, FOLDER, ANONYMOUS], ids=["named", "folder", "anonymous"])
+
+
+class DataCluster(ToyCluster):
+    """Its nodes report their tasks' data. They have a file server at `shared`, and lack the volumes in `lacking`."""
+
+    shared, lacking = frozenset({"/nfs/db"}), ()
+
+    def join(self, number, **fields):
+        node_id = super().join(number, **fields)
+        self.describe_node(number, features=(*SPEC_FEATURES.values(), BACKUP_FEATURE))
+        return node_id
+
+    def _operate(self, task):
+        status = super()._operate(task)
+        if status is not None and status.state is TaskState.READY:
+            return replace(status, data=assumed_data(self.view, task, self.shared), new_volumes=self.lacking)
+        return status
+
+    def start(self, mount, wanted=None, image="v1", **fields):
+        self.run(a_database(image, mount, **fields), wanted)
+        self.rounds(30, SECOND)
+        return self
+
+    def lose_home(self):
+        self.crash(number_of(home := running_on(self)))
+        self.rounds(20, SECOND)
+        return home
+
+    def nodes_in_use(self, name="shop_web"):
+        return [task.node_id for task in self.live(name) if task.node_id]
+
+    def warnings(self):
+        return [one.what for one in data_warnings(self.view)]
+
+    def release(self, to=""):
+        (name,) = {copy.name for copy in self.view.volumes.values()}
+        assert self.submit(ReleaseVolume(name=name, to=to, principal=SYSTEM)).changed
+        self.rounds(20, SECOND)
+
+
+def on_host(number):
+    return Placement(constraints=(f"node.hostname == host{number}",))
+
+
+def of_postgres(mount):
+    return replace(mount, target="/var/lib/postgresql/data")
+
+
+@all_kinds
+def test_a_task_waits_for_the_node_with_its_data_as_the_forecast_says(mount):
+    cluster = DataCluster(2).start(mount, **COMPOSE)
+    forecast = node_loss(cluster.store, running_on(cluster))
+    assert ([one.running for one in forecast.services], len(forecast.volumes)) == ([0], 1)
+    home = cluster.lose_home()
+    assert f"`stackd volume release {forecast.volumes[0].name}" in pending_reason(cluster)[1]
+    cluster.recover(number_of(home))
+    cluster.settle()
+    assert running_on(cluster) == home
+
+
+@all_kinds
+def test_a_released_copy_is_reported_from_its_return_until_the_new_one_is_confirmed(mount):
+    cluster = DataCluster(2).start(mount, **COMPOSE)
+    home = cluster.lose_home()
+    cluster.release()
+    assert cluster.warnings() == []
+    cluster.recover(number_of(home))
+    cluster.settle()
+    assert "may have newer writes" in cluster.warnings()[0]
+    cluster.release(to=running_on(cluster))
+    assert (cluster.warnings(), len(cluster.view.volumes)) == ([], 2)
+
+
+@all_kinds
+@pytest.mark.parametrize("cause", ["drain", "constraint", "full disk"])
+def test_nothing_moves_a_task_off_a_connected_node_or_offers_to_drop_its_data(mount, cause):
+    wanted = settings(drain_start_first=True)
+    cluster = DataCluster(2).start(mount, wanted, **COMPOSE)
+    home = running_on(cluster)
+    if cause == "drain":
+        cluster.drain(number_of(home))
+    elif cause == "full disk":
+        cluster.report_condition(number_of(home), NodeCondition(reason="no space left"))
+    placement = on_host(3 - number_of(home)) if cause == "constraint" else Placement()
+    cluster.start(mount, wanted, "v1" if cause == "drain" else "v2", placement=placement, **COMPOSE)
+    assert set(cluster.nodes_in_use()) <= {home}
+    waiting = next(task for task in cluster.live() if not task.node_id)
+    said = [pending_reason(cluster)[1], *(one.change for one in verdicts_on(cluster.view, cluster.service(), waiting))]
+    assert not [text for text in said if "volume release" in text and "copy the folder" not in text]
+    assert ("no space left" in said[0]) == (cause == "full disk")
+
+
+@pytest.mark.parametrize(
+    ("mount", "fields", "wanted", "warns"),
+    [
+        (FOLDER, {}, {}, True),
+        (FOLDER, COMPOSE, {"host_folders": HostFolders.SYNCED}, False),
+        (FOLDER, COMPOSE, {"when_lost": WhenLost.EMPTY}, False),
+        (ANONYMOUS, COMPOSE, {"when_lost": WhenLost.EMPTY}, False),
+        (ON_FILE_SERVER, COMPOSE, {}, False),
+        (replace(FOLDER, read_only=True), COMPOSE, {}, False),
+    ],
+)
+def test_other_mounts_fail_over(mount, fields, wanted, warns):
+    cluster = DataCluster(2).start(mount, settings(**wanted), **fields)
+    home = cluster.lose_home()
+    assert set(cluster.nodes_in_use()) == {"node1", "node2"} - {home}
+    assert ["now uses the host folder /srv/db" in one for one in cluster.warnings()] == [True] * warns
+
+
+def test_local_host_folders_pin_a_running_task_under_swarms_rules():
+    cluster = DataCluster(2).start(FOLDER)
+    before = cluster.running()
+    assert cluster.start(FOLDER, settings(host_folders=HostFolders.LOCAL)).running() == before
+    cluster.lose_home()
+    assert cluster.nodes_in_use() == []
+
+
+def test_a_folder_that_has_moved_to_a_file_server_no_longer_pins():
+    cluster = DataCluster(2).start(FOLDER, **COMPOSE)
+    cluster.shared = {"/srv/db"}
+    cluster.start(FOLDER, image="v2", **COMPOSE).lose_home()
+    assert cluster.nodes_in_use()
+
+
+def test_the_folders_of_a_global_service_are_no_data():
+    cluster = DataCluster(2).start(FOLDER, settings(0, mode=ServiceMode.GLOBAL), **COMPOSE)
+    assert (len(cluster.running()), len(cluster.view.volumes)) == (2, 0)
+
+
+def test_a_renamed_service_waits_for_its_folder_but_one_for_another_node_has_its_own():
+    cluster = DataCluster(2).start(FOLDER, placement=on_host(1), **COMPOSE)
+    cluster.lose_home()
+    specs = {"renamed": Placement(), "second": on_host(2)}
+    cluster.deploy(*((name, a_database("v1", FOLDER, placement=one, **COMPOSE), settings()) for name, one in specs.items()))
+    cluster.rounds(20, SECOND)
+    assert (cluster.nodes_in_use("shop_renamed"), cluster.nodes_in_use("shop_second")) == ([], ["node2"])
+
+
+def test_a_copied_folder_takes_its_task_along_and_the_old_one_is_only_forgotten():
+    cluster = DataCluster(1).start(FOLDER, **COMPOSE)
+    cluster.join(2)
+    cluster.drain(1)
+    cluster.rounds(20, SECOND)
+    cluster.release(to="node2")
+    cluster.submit(RemoveVolume(name="/srv/db", node="node1", principal=SYSTEM))
+    assert (running_on(cluster), [copy.key for copy in cluster.view.volumes.values()]) == ("node2", ["/srv/db@node2"])
+
+
+@pytest.mark.parametrize("is_preview", [True, False])
+def test_only_a_preview_takes_its_anonymous_volumes_with_it(is_preview):
+    cluster, environment = DataCluster(), DeployEnvironment(preview_id="abc", preview_ns=DAY) if is_preview else None
+    cluster.run(a_database("v1", ANONYMOUS, **COMPOSE), settings(2), environment=environment)
+    cluster.rounds(20, SECOND)
+    cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
+    cluster.rounds(20, SECOND)
+    assert [copy.removing for copy in cluster.view.volumes.values()] == [is_preview] * 2
+
+
+@pytest.mark.parametrize("lacking", [(), ("shop_data",)])
+def test_an_external_volume_that_had_to_be_created_is_reported_until_it_is_confirmed(lacking):
+    cluster = DataCluster()
+    cluster.lacking = lacking
+    cluster.run(a_database(), ignored_keys=(StackKeys(stack="shop", external_volumes=("shop_data",)),))
+    cluster.settle()
+    assert cluster.warnings() == [f"the external volume {name} was created empty on host1" for name in lacking]
+    cluster.release(to="node1")
+    assert cluster.warnings() == []
+
+
+@pytest.mark.parametrize("fence", [False, True])
+def test_a_plan_warns_of_a_restore_without_a_fence(fence):
+    view = DataCluster().start(NAMED, settings(when_lost=WhenLost.RESTORE), fence=fence).view
+    assert any("without `fence`" in one.message for one in planned_data_warnings(view, view, ["shop"])) is not fence
+
+
+@pytest.mark.parametrize(("mount", "nodes", "running"), [(NAMED, 1, 1), (NAMED, 2, 2), (FOLDER, 1, 1), (ON_FILE_SERVER, 2, 1)])
+def test_a_new_replica_of_a_database_waits_unless_it_has_its_own_directory_or_may_share(mount, nodes, running):
+    mount, replicas = of_postgres(mount), running + 1
+    cluster = DataCluster(nodes).start(mount).start(mount, settings(replicas))
+    code, message = pending_reason(cluster)
+    assert (len(cluster.running()), code, "shared: true" in message) == (running, "schedule.volume_shared", True)
+    cluster.start(mount, settings(replicas, shares_data=True))
+    assert (len(cluster.running()), cluster.warnings()) == (replicas, [])
+
+
+def test_a_release_does_not_start_the_waiting_replica():
+    cluster = DataCluster().start(of_postgres(NAMED), settings(2))
+    cluster.start(of_postgres(NAMED), settings(2), "v2").rounds(30, SECOND)
+    assert cluster.images() == ["v2"]
+
+
+def test_replicas_that_already_share_a_database_are_replaced_with_a_warning():
+    cluster = DataCluster().start(of_postgres(NAMED), settings(2, shares_data=True))
+    assert cluster.start(of_postgres(NAMED), settings(2), "v2").images() == ["v2", "v2"]
+    assert cluster.warnings() == ["shop_web.1 and shop_web.2 share the writable volume shop_data on host1"]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_declared", "warnings"),
+    [({}, False, 1), ({}, True, 0), ({"read_only": True}, False, 0), ({"subpath": "a"}, False, 0)],
+)
+def test_a_sidecar_never_waits(change, is_declared, warnings):
+    cluster, mount = DataCluster(2), of_postgres(NAMED)
+    sidecar = a_database("side", replace(mount, **change))
+    cluster.deploy(("web", a_database("v1", mount), settings()), ("side", sidecar, settings(shares_data=is_declared)))
+    cluster.settle()
+    assert (running_on(cluster, "shop_side"), len(cluster.warnings())) == (running_on(cluster), warnings)
+
+
+@all_kinds
+def test_start_first_is_a_second_writer_unless_a_named_volume_rules_it_out(mount):
+    cluster = DataCluster().start(mount, settings(update=replace(QUICK, order=UpdateOrder.START_FIRST)), **COMPOSE)
+    assert len(cluster.warnings()) == (mount is not NAMED)
+
+
+def test_data_is_neither_moved_nor_restored_to_a_node_without_room_for_all_its_users():
+    cluster, three = DataCluster(), Resources(nano_cpus=3 * 10**9)
+    cluster.deploy(*((name, a_database(name, reservations=three), settings()) for name in ("web", "side")))
+    cluster.settle()
+    users = cluster.services()
+    cluster.join(2, cpus=4)
+    cluster.describe_node(2, resources=Resources(nano_cpus=4 * 10**9), features=(BACKUP_FEATURE,))
+    assert (why_unfit(cluster.view, users, "node1"), why_unfit(cluster.view, users[:1], "node2")) == ("", "")
+    refusal = cluster.submit(MoveVolumes(names=("shop_data",), node="node1", to="node2", principal=SYSTEM))
+    assert "insufficient resources on host2" in refusal.message
+    assert [choose_restore_node(cluster.view, some, "node2") for some in (users, users[:1])] == [None, "node2"]
