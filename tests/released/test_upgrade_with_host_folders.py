@@ -1,0 +1,62 @@
+"""An upgrade from 1.1 records the data of running tasks, and neither moves nor stops any of them."""
+
+import json
+
+import pytest
+
+from tests.released.life import run
+from tests.support.hosts.cluster import cluster_of
+from tests.support.hosts.node import STACKD
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600), pytest.mark.needs("root", "net", "git")]
+
+
+def a_service(mount, **keys):
+    command = {"image": "any", "command": ["sleep", "9999"], "restart": "always", "stop_grace_period": "0s"}
+    return command | {"volumes": [mount], "x-stackd": {"executor": "process"}} | keys
+
+
+@pytest.mark.parametrize("release", ["b6e8b90"], indirect=True)
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["manager-first", "worker-first"])
+def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_path):
+    services = {
+        "folder": a_service(f"{tmp_path}/db:/mnt"),
+        "anonymous": a_service("/mnt"),
+        "twice": a_service("data:/mnt", environment={"PGDATA": "/mnt"}, deploy={"replicas": 2}),
+    }
+    file = tmp_path / "shop.yaml"
+    file.write_text(
+        json.dumps({"x-stackd": {"dialect": "compose"}, "services": services, "volumes": {"data": {"external": True}}})
+    )
+
+    def tasks():
+        return {(one.id, one.pid, one.node) for name in services for one in manager.running_tasks(f"shop_{name}")}
+
+    with cluster_of(2, started=False) as cluster:
+        manager, worker = cluster.nodes
+        manager.program = worker.program = release.program
+        cluster.start()
+        cluster.form(managers=1)
+        run(manager, "cluster", "update", "--allow-add", "host")
+        run(manager, "node", "update", "--availability", "pause", manager.name)
+        run(manager, "apply", "-f", file)
+        run(manager, "node", "update", "--availability", "active", manager.name)
+        before = tasks()
+        assert len(before) == 4
+
+        for node in (cluster[number] for number in order):
+            node.stop()
+            node.program = STACKD
+            node.start()
+            cluster.until_ready(1)
+        cluster.eventually(lambda: manager.cli("volume", "ls").out.count("current") == 3, "all data is recorded")
+        assert "No changes" in manager.cli("apply", "-f", file).out
+        assert tasks() == before
+        assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == ["volume.shared"]
+
+        worker.clear()
+        for name, kind in (("folder", "host folder"), ("anonymous", "anonymous volume")):
+            cluster.eventually(lambda name=name, kind=kind: kind in manager.cli("why", f"shop_{name}").out, "the task waits")
+        worker.start()
+        cluster.eventually(lambda: len(tasks() - before) == 4, "all tasks are back, also both that share a database")
+        assert {node for _, _, node in tasks()} == {worker.name}
