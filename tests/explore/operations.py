@@ -348,6 +348,7 @@ async def return_node(run):
 @operation("kill-task", lambda run: run.serving())
 async def kill_task(run):
     run.world.kill(run.serving()[0])
+    run.expect_effects_within(62 * run.shape.has_line)  # the restart delay grows
 
 
 @operation("new-leader")

@@ -28,6 +28,9 @@ LONGEST_DELAY_SECONDS = 16
 LOSS, LOSS_SPREAD = Step("lose-all"), 6
 """The rebuild that follows each sequence with rows. In a spread search, it follows one of this many pairs."""
 
+USUAL_OPERATIONS = {"good", "crash", "unreachable", "rollback"}
+"""The operations of which every shape of the usual service gets all pairs."""
+
 SPREAD = sum(shape.is_generated for shape in SHAPES.values())
 """A pair of operations that isn't tried everywhere is tried on one of this many shapes."""
 
@@ -128,6 +131,8 @@ class Search:
         """Return True if the enumeration tries these steps on this shape. Another seed spreads the pairs differently."""
         names = {step.name for step in steps}
         is_common = names <= set(RELEASE_OPERATIONS) if shape.is_generated else names.isdisjoint(RARE_OPERATIONS)
+        if shape.is_usual:
+            is_common = names <= USUAL_OPERATIONS
         if is_common or not self.is_spread or shape.name not in SHAPES:
             return True
         return (zlib.crc32(repr(steps).encode()) + self.seed + list(SHAPES).index(shape.name)) % SPREAD == 0

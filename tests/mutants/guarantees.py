@@ -55,4 +55,16 @@ MUTANTS = (
         "approval",
         ("scale-up",),
     ),
+    Mutant(
+        11,
+        Bug("no task has to listen", "stackd.manager.dispatcher.assignments:awaited_ports", _returns(None)),
+        "usual",
+        ("good",),
+    ),
+    Mutant(
+        11,
+        Bug("no request waits", "stackd.engine.slots.request_waits:_is_expected", _returns(False)),
+        "usual.volume",
+        ("good",),
+    ),
 )

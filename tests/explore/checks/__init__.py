@@ -9,10 +9,11 @@ from tests.explore.checks.data import Data
 from tests.explore.checks.gates import Gates, Previews
 from tests.explore.checks.migrations import Migrations
 from tests.explore.checks.rebuilds import Rebuilds
+from tests.explore.checks.requests import Requests
 from tests.explore.checks.restores import Restores
 from tests.explore.checks.results import Results
 from tests.explore.checks.rollbacks import Rollbacks
 from tests.explore.checks.stops import Stops
 
-CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops, Rebuilds, Restores, Data)
+CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops, Requests, Rebuilds, Restores, Data)
 """`Restores` comes before `Data`, which accepts the rows that a database starts on."""

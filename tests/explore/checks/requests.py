@@ -1,0 +1,90 @@
+"""Guarantee 11: a service with a route and no health check is released without a failed request."""
+
+from stackd.engine.state.routes import WAIT_SECONDS
+from tests.explore.checks.check import KILLED, STOPPED, Check
+from tests.explore.checks.corrections import ROLLBACKS
+from tests.explore.checks.results import EXIT_CODES
+from tests.explore.shapes import STACK, WEB
+
+CAUSES = {"crash": "non-zero exit (1)", "unreachable": "listens on 127.0.0.1"}
+"""The bad builds that never serve, and what a deployment says about each."""
+
+CRASH_LOOP_SECONDS = 30
+
+
+class Requests(Check):
+    guarantee = 11
+
+    def __init__(self, run):
+        super().__init__(run)
+        self._has_served = False
+        self._is_covered = False
+        """True from when the site has settled on a good build, until something happens that may cost requests."""
+        self._waiting_since = None
+        self._killed_at = -CRASH_LOOP_SECONDS
+        self._newest = {}
+        """The number of the build that has last opened each replica's volume."""
+
+    @staticmethod
+    def applies_to(shape):
+        return shape.listens
+
+    def step_began(self, step):
+        if self.exempt(step.name in ("stop", "outage"), "A service that is stopped, or keeps crashing, answers 503"):
+            self._is_covered = False
+
+    def node_left(self, node):
+        is_used = self.shape.has_volume or any(one.node == node for one in self.run.running("web"))
+        if self.exempt(is_used and (self.shape.has_volume or not self.run.is_doing("drain", "drain-each")), "loses its node"):
+            self._is_covered = False
+
+    def redefined(self, service, before, after):
+        if service == WEB and after and not after.build.is_good:
+            is_down = self.exempt(not self.run.serving(), "unless a release is under way")
+            is_safe = self.shape.has_line and not self.shape.has_volume and not is_down
+            self._is_covered &= not self.exempt(not is_safe, "Otherwise the site is down until you roll back")
+
+    def routes_changed(self):
+        now, backends = self.world.now(), [process for process, _ in self.world.backends().values()]
+        if self.exempt(self._has_served, "The previous task must have listened"):
+            early = [one for one in backends if one.healthy_at > now]
+            self.require(not early, "a task gets requests before it listens", *early)
+        since = self._waiting_since or now
+        self._waiting_since = None if backends or not self._is_covered else since
+        if self._is_covered:
+            self.require(backends or self.world.holds_requests(), "requests are refused")
+            self.require(now - since < WAIT_SECONDS, "requests wait for too long")
+
+    def started(self, process):
+        if (process.stack, process.role) == (STACK, "web") and self.shape.has_volume and self.shape.is_usual:
+            is_asked = self.exempt(self.run.has_done(*ROLLBACKS, "git-revert"), "never starts on newer data unless you ask")
+            is_older = process.build.number < self._newest.get(process.slot, 0)
+            self.require(is_asked or not is_older, "old code starts on newer data", process)
+            self._newest[process.slot] = process.build.number
+
+    def exited(self, process):
+        if process.exit_code == KILLED:
+            is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "or keeps crashing")
+            self._is_covered &= not (is_repeated or self.exempt(self.world.is_deploying(), "unless a release is under way"))
+            self._killed_at = self.world.now()
+        if self._is_covered and process.exit_code == STOPPED:
+            is_routed = any(one is process for one, _ in self.world.backends().values())
+            self.require(not is_routed, "a task is stopped while it gets requests", process)
+
+    async def command_ended(self, command):
+        has_failed = command.revision and command.exit_code in (EXIT_CODES["failed"], EXIT_CODES["rolled_back"])
+        if has_failed and self.shape.is_usual and self._is_only_to_blame(build := self.run.release.build):
+            self.require(CAUSES[build.kind] in command.output, "a failed release doesn't say why", command.output)
+            has_way_back = command.exit_code == EXIT_CODES["rolled_back"] or "`stackd rollback" in command.output
+            self.require(has_way_back, "a failed release doesn't name the rollback command", command.output)
+
+    def _is_only_to_blame(self, build):
+        has_run = any(one.build == build for one in self.world.processes())
+        is_last = self.exempt(self.run.is_doing(*CAUSES), "crashes or is unreachable")
+        return has_run and is_last and ((worker := self.run.release.worker) is None or worker.is_good)
+
+    async def settled(self):
+        self.routes_changed()
+        serving = self.run.serving()
+        self._has_served |= bool(serving)
+        self._is_covered = bool(serving) and all(one.build.is_good for one in self.run.running("web"))
