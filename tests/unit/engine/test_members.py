@@ -7,6 +7,7 @@ from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.inputs import ForceUpdate, Rejected, RestartVolumeUsers, UpdateNode
 from stackd.engine.forecast import forecast
+from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.traffic import takes_traffic
@@ -232,6 +233,7 @@ def test_group_is_spread_even_onto_a_busy_node():
 
 def test_unhealthy_tasks_lose_their_traffic_unless_all_are_unhealthy():
     cluster = ToyCluster()
+    cluster.describe_node(1, features=tuple(SPEC_FEATURES.values()))
     cluster.run(a_spec(unhealthy=WhenUnhealthy.KEEP), settings(2))
     cluster.settle()
     for index, check, expected in ((0, "no", [False, True]), (1, "no", [True, True]), (0, "", [True, False])):
