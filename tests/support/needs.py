@@ -115,6 +115,7 @@ _CHECKS = {
     "gitea": partial(_program, "gitea"),
     "sops": partial(_program, "sops"),
     "postgres": _postgres,
+    "patroni": lambda: _program("patroni") or _program("etcd") or _program("etcdctl"),
     "applications": _applications,
     "apparmor": partial(_program, "apparmor_parser"),
     "s3": _s3,

@@ -145,6 +145,16 @@ def postgres_image(name: str = "postgres:15", *extra: bytes) -> bytes:
     )
 
 
+def patroni_image(name: str = "patroni:1") -> bytes:
+    """Return etcd, Patroni and PostgreSQL, as examples/stacks/patroni builds them. It needs `patroni` and `postgres`."""
+    modules = "cdiff.py click dateutil dns etcd patroni* prettytable* psutil six.py urllib3 wcwidth yaml"
+    trees = [tree for pattern in modules.split() for tree in Path("/usr/lib/python3/dist-packages").glob(pattern)]
+    files = {*trees, *(file for tree in trees for file in tree.rglob("*")), *Path("/usr/bin").glob("patroni*")}
+    files |= _programs("/usr/bin/etcd", "/usr/bin/etcdctl", *(file for file in files if file.suffix == ".so"))
+    own = _layer(files, {}, {"/var/lib/postgresql": "postgres"})
+    return _image(name, (_postgres_layer(), _gunicorn_layer(), own), Env=[f"PATH={PATH}:{POSTGRES}"])
+
+
 def redis_image(name: str = "redis:7", *extra: bytes) -> bytes:
     """Return Redis on port 6379, with `redis-cli` and the volume /data."""
     files = _layer(
