@@ -28,6 +28,7 @@ from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
 from stackd.agent.executor.pushed_images import PushedImages
+from stackd.agent.tasks.task_data import volume_names
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
@@ -38,7 +39,7 @@ from stackd.engine.state.data_identity import (
     DiskState,
     FoundCopy,
 )
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
@@ -86,7 +87,7 @@ class FakeController:
         assignment = self._context.assignment
         kept = [kept_volume(self._context, target) for target in await self.volume_targets()]
         folders = [path for path in writable_folders(self._context.spec) if not path.startswith(FILE_SERVER)]
-        names = (*persistent_volumes(self._context.spec), *folders, *kept)
+        names = (*volume_names(assignment, self._context.spec), *folders, *kept)
         for name in names:
             self._host.volumes.setdefault(name, FakeVolume())
         volumes = names if assignment.slot else ()

@@ -7,10 +7,10 @@ import logging
 from msgspec.structs import replace
 
 from stackd.agent.tasks.runner import TaskRunner
+from stackd.agent.tasks.task_data import volume_names
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.restart_rules import allows_restart, count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 
@@ -40,7 +40,7 @@ class OfflineRestarts:
             "it is fenced": runner.spec.fence,
             "it is a canary": assignment.is_canary,
             "another node may have taken over its storage": assignment.has_movable_data,
-            "its copy of a volume is in doubt": self._tasks.inventory.is_disputed(persistent_volumes(runner.spec)),
+            "its copy of a volume is in doubt": self._tasks.inventory.is_disputed(volume_names(assignment, runner.spec)),
             "its restart policy allows no restart": not allows_restart(runner.spec.restart, runner.status, self._used(runner)),
             "it needs secrets, which are never stored on this node's disk": runner.spec.container.secrets and runner.missing(),
             f"it needs {runner.missing()}": runner.missing(),

@@ -10,22 +10,28 @@ from stackd.agent.executor.base import Controller, VolumeBackend
 from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.volume_inventory import VolumeInventory
+from stackd.api.agent.messages import Assignment
 from stackd.engine.state.data_identity import DataMount
 from stackd.engine.state.persistent_volumes import kept_volume_name, persistent_volumes, writable_folders
+from stackd.engine.state.slot_volumes import with_slot
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import TaskSpec
 
 
-def data_names(spec: TaskSpec, status: TaskStatus) -> tuple[str, ...]:
+def volume_names(assignment: Assignment, spec: TaskSpec) -> tuple[str, ...]:
+    return tuple(with_slot(name, assignment.service, assignment.slot) for name in persistent_volumes(spec))
+
+
+def data_names(assignment: Assignment, spec: TaskSpec, status: TaskStatus) -> tuple[str, ...]:
     """Return the names of the volumes that a task mounts, and of the host folders that it writes to."""
-    return tuple(dict.fromkeys((*persistent_volumes(spec), *writable_folders(spec), *(one.name for one in status.data))))
+    return tuple(dict.fromkeys((*volume_names(assignment, spec), *writable_folders(spec), *(one.name for one in status.data))))
 
 
 async def check_data(task: TaskProgress, inventory: VolumeInventory) -> None:
     """Raise TaskFault unless the task's data is what the cluster has recorded. Report the volumes that it will create."""
-    await inventory.check(data_names(task.spec, task.status))
-    if task.status.state is TaskState.PREPARING and (new := await inventory.absent(persistent_volumes(task.spec))):
+    await inventory.check(data_names(task.assignment, task.spec, task.status))
+    if task.status.state is TaskState.PREPARING and (new := await inventory.absent(volume_names(task.assignment, task.spec))):
         task.amend(replace(task.status, new_volumes=new))
 
 

@@ -340,7 +340,11 @@ class TaskSet:
 
     def _runs_on_disputed_copy(self, task_id: TaskId) -> bool:
         runner = self._runners.get(task_id)
-        return runner is not None and runner.is_started and self.inventory.is_disputed(data_names(runner.spec, runner.status))
+        return (
+            runner is not None
+            and runner.is_started
+            and self.inventory.is_disputed(data_names(runner.assignment, runner.spec, runner.status))
+        )
 
     def _wake_runners(self) -> None:
         """Make every task's state machine check whether what it was waiting for is now available."""
@@ -459,4 +463,4 @@ def _leftover(task_id: TaskId, node_id: NodeId) -> StoredTask:
 
 
 def _uses(task: TaskRunner | TaskProgress, data: str) -> bool:
-    return data in data_names(task.spec, task.status) or reaches_folder(task.spec, data)
+    return data in data_names(task.assignment, task.spec, task.status) or reaches_folder(task.spec, data)

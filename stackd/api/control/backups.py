@@ -100,6 +100,8 @@ class RestoreRequest(Message, frozen=True, kw_only=True):
     snapshot: str = ""
     to: str = ""
     name: str = ""
+    node: str = ""
+    """The node whose copy is restored, if several are in use."""
 
 
 class RestoredView(View, frozen=True, kw_only=True):
@@ -140,6 +142,8 @@ class MoveRequest(Message, frozen=True, kw_only=True):
     volume: str
     to: str
     through: str = ""
+    node: str = ""
+    """The node whose copy moves, if several are in use."""
 
 
 class MovedView(View, frozen=True, kw_only=True):

@@ -287,15 +287,18 @@ class NetworkNodes(Message, frozen=True, kw_only=True):
 
 class Volumes(Message, frozen=True, kw_only=True):
     items: tuple[VolumeView, ...]
+    selects_copies: bool = False
+    """False from managers before version 1.2, which would ignore the `node` of a release, a restore or a move."""
 
 
 class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):
     """Request to unpin a volume's services from the node that has its data, so that they can start elsewhere: without the data,
-    or with the copy on the node `to` (name or ID).
+    or with the copy on the node `to` (name or ID). `node` limits that to the users of one node's copy.
     """
 
     name: str
     to: str = ""
+    node: str = ""
 
 
 class RemoveVolumeRequest(Message, frozen=True, kw_only=True):

@@ -181,6 +181,7 @@ from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.slot_volumes import expand_recorded_templates
 from stackd.engine.state.tag_lookups import ReportTagLookups
 from stackd.engine.update.canary import restart_observations
 
@@ -458,6 +459,7 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     reset_node_states(draft)
     restart_deadlines(draft)
     end_holds(draft)
+    expand_recorded_templates(draft)
     restart_observations(draft)
     stop_attached(draft, dirty)
     if draft.cluster is not None:

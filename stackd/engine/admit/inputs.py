@@ -645,12 +645,13 @@ class Wake(Record):
 
 class ReleaseVolume(Record):
     """Command to stop pinning replicas to the node that stores a volume. They then start elsewhere without the data, or with
-    the copy on the node `to`.
+    the copy on the node `to`. With `node`, only the replicas that use that node's copy are affected.
     """
 
     name: str
     principal: Principal
     to: NodeId = NodeId("")
+    node: NodeId = NodeId("")
 
 
 class RemoveVolume(Record):

@@ -24,6 +24,7 @@ from stackd.engine.state.failures import FAILURE_THRESHOLD
 from stackd.engine.state.missing_volumes import awaited_restore
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
@@ -120,7 +121,7 @@ class _HomeChooser:
         tasks: Counter[str] = Counter()
         with_data: set[str] = set()
         for service, spec in members:
-            for name in persistent_volumes(spec):
+            for name in service_volumes(view, service.name, spec, service.settings.replicas):
                 held = (copy for copy in view.copies_of(name) if copy.holders)
                 with_data.update(copy.node_id for copy in (*held, *unclaimed_copies(view, name)))
                 if (restore := awaited_restore(view, name)) is not None:

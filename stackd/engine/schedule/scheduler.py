@@ -40,8 +40,8 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.resources import Generic
+from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import TaskState
@@ -63,8 +63,8 @@ def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     if not groups:
         return
     changed = len(draft.changed(Volume))
-    for (service_id, digest), tasks in groups.items():
-        guard(service_id, partial(release_lost_volumes, draft, service_id, digest, tasks))
+    for (service_id, _), tasks in groups.items():
+        guard(service_id, partial(release_lost_volumes, draft, service_id, tasks))
     if len(draft.changed(Volume)) > changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
         groups = _groups(draft, dirty)
@@ -87,10 +87,9 @@ def _retry_volume_users(draft: Draft, volumes: set[str]) -> None:
     """Schedule the pending tasks that mount any of `volumes` again in the next step. Another task has just been assigned with
     those volumes, which pins them to its node.
     """
-    waiting = draft.waiting_tasks() if volumes else []
-    for service_id, digest in dict.fromkeys((task.service_id, task.spec) for task in waiting):
-        if (row := draft.specs.get(digest)) is not None and not volumes.isdisjoint(persistent_volumes(row.spec)):
-            draft.unfilled[service_id] = None
+    for task in draft.waiting_tasks() if volumes else ():
+        if not volumes.isdisjoint(task_volumes(draft, task)):
+            draft.unfilled[task.service_id] = None
 
 
 def _groups(draft: Draft, dirty: Dirty) -> TaskGroups:
@@ -146,7 +145,7 @@ def _assign_group(
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
                 assigned = _assign_task(draft, task, placements.assigned[task.id], given, owner)
-                hold_volumes(draft, service, assigned, persistent_volumes(spec))
+                hold_volumes(draft, service, assigned, task_volumes(draft, task))
         _mark_pending(
             draft,
             service,
@@ -166,7 +165,9 @@ def _by_data(
         parts: dict[tuple[str, ...], list[Task]] = {}
         for task in batch:
             parts.setdefault(pinning_data(view, service, spec, task.slot), []).append(task)
-        yield from sorted(parts.items(), key=lambda part: -len(part[0]))
+        # Replicas that are pinned go first, so that a new one doesn't take their place.
+        held = {names: any(copy.holders for name in names for copy in view.copies_of(name)) for names in parts}
+        yield from sorted(parts.items(), key=lambda part: (not held[part[0]], -len(part[0])))
 
 
 def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import replace
 
 import msgspec
 
-from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
+from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.schedule.data_gate import (
     blocked_by_data,
 )
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.slots import is_down, is_live, spec_of
+from stackd.engine.slots.slots import is_down, is_live
 from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.data_history import (
     data_history,
@@ -20,7 +19,8 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import describe_data
 from stackd.engine.state.task_state import TaskState
@@ -28,6 +28,7 @@ from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
+    copy_arguments,
     node_argument,
 )
 from stackd.spec.stack import WhenLost
@@ -42,7 +43,7 @@ later.
 IN_USE = PlacementFailure(VOLUME_ELSEWHERE, "the previous task is still stopping on the volume's node", lacks_room=False)
 
 
-def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task]) -> None:
+def release_lost_volumes(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> None:
     """Unpin the given tasks from nodes that store their volumes but are down or removed, if the service is configured to start
     without its data in that case.
 
@@ -51,9 +52,8 @@ def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest
     service = draft.services.get(service_id)
     if service is None or service.settings.when_lost is not WhenLost.EMPTY:
         return
-    if volumes := persistent_volumes(spec_of(draft, digest)):
-        for task in tasks:
-            release_lost_copies(draft, service, task, volumes)
+    for task in tasks:
+        release_lost_copies(draft, service, task, task_volumes(draft, task))
 
 
 def volume_affinities(
@@ -125,7 +125,7 @@ def ways_to_leave(view: View, copy: Volume, to: str = "NODE") -> list[str]:
 
     Only those for a lost node give up any data: a node that is connected, or whose host answers, still has the latest.
     """
-    status, name = view.node_statuses.get(copy.node_id), shlex.quote(copy.name)
+    status, name = view.node_statuses.get(copy.node_id), copy_arguments(view, copy)
     if status is not None and status.state is NodeState.READY:
         if is_folder(copy.name):
             return [f"stop the service, copy the folder to {to}, and run `stackd volume release {name} --to {to}`"]

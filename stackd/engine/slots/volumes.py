@@ -29,7 +29,8 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_data import holder_of, is_pinned
 from stackd.engine.state.task_state import TaskState, is_terminal
@@ -123,7 +124,7 @@ def was_placed(view: View, task: Task) -> bool:
 def has_own_data(view: View, service: Service, task: Task) -> bool:
     """Return True if the copies on a task's node still belong to its replica, and none of them is in doubt."""
     reported = (one.name for one in view.status_of(task.id).data if is_pinned(view, task))
-    copies = (copy_on(view, name, task.node_id) for name in (*persistent_volumes(spec_of(view, task.spec)), *reported))
+    copies = (copy_on(view, name, task.node_id) for name in (*task_volumes(view, task), *reported))
     return all(
         holder_of(service, task) in copy.holders and find_dispute(view, copy.name, copy.node_id) is None for copy in copies
     )
@@ -183,10 +184,7 @@ def _may_have_data(view: View, task: Task, volume: str) -> bool:
     if view.status_of(task.id).state >= TaskState.STARTING:
         return True
     return any(
-        other.node_id == task.node_id
-        and _may_have_written(view, other)
-        and (row := view.specs.get(other.spec)) is not None
-        and volume in persistent_volumes(row.spec)
+        other.node_id == task.node_id and _may_have_written(view, other) and volume in task_volumes(view, other)
         for other in view.tasks_in_slots(task.service_id, {slot_key(task)})
     )
 
@@ -206,8 +204,8 @@ def track_existing_volumes(draft: Draft) -> None:
         if holder.slot and len({task.node_id for _, task in entries}) > 1:
             continue  # the slot is moving, and `reconcile_volumes` finds out which copy it uses
         for service, task in entries:
-            if (row := draft.specs.get(task.spec)) is not None and not _is_node_lost(draft, task.node_id):
-                hold_volumes(draft, service, task, persistent_volumes(row.spec))
+            if not _is_node_lost(draft, task.node_id):
+                hold_volumes(draft, service, task, task_volumes(draft, task))
 
 
 def reconcile_volumes(slots: SlotSet) -> None:
@@ -219,10 +217,7 @@ def reconcile_volumes(slots: SlotSet) -> None:
     """
     draft, service = slots.draft, slots.service
     for slot in slots:
-        specs = {task.id: draft.specs.get(task.spec) for task in slot.tasks if task.node_id}
-        kept = {
-            task_id: volumes for task_id, row in specs.items() if row is not None and (volumes := persistent_volumes(row.spec))
-        }
+        kept = {task.id: volumes for task in slot.tasks if task.node_id and (volumes := task_volumes(draft, task))}
         if not kept:
             continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
@@ -297,8 +292,7 @@ def _services_using(view: View, holder: Holder, copy: Volume) -> set[ServiceId]:
         if not is_terminal(view.status_of(task.id).state)
         and (service := view.services.get(task.service_id)) is not None
         and holder_of(service, task) == holder
-        and (row := view.specs.get(task.spec)) is not None
-        and copy.name in persistent_volumes(row.spec)
+        and copy.name in task_volumes(view, task)
     }
 
 

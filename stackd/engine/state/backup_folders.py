@@ -6,7 +6,8 @@ import posixpath
 
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import host_folders, is_folder, persistent_volumes, writable_folders
+from stackd.engine.state.persistent_volumes import host_folders, is_folder, writable_folders
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.view import View
 from stackd.spec.stack import BackupSettings, ServiceSettings, TaskSpec
 
@@ -20,9 +21,9 @@ def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str
     return tuple(path for path in named if "{{" not in path and "@" not in path)  # @ separates the node in a snapshot's label
 
 
-def backed_up_data(spec: TaskSpec, settings: ServiceSettings) -> tuple[str, ...]:
+def backed_up_data(view: View, service: str, spec: TaskSpec, settings: ServiceSettings) -> tuple[str, ...]:
     """Return the names of the data that a service's backups cover: its named volumes, and the folders that it names."""
-    return (*persistent_volumes(spec), *backup_folders(spec, settings.backup))
+    return (*service_volumes(view, service, spec, settings.replicas), *backup_folders(spec, settings.backup))
 
 
 def backup_folders_of(view: View, service: Service) -> tuple[str, ...]:

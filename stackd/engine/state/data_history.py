@@ -76,7 +76,11 @@ def undecided_volumes(view: View) -> Iterator[ScheduledVolume]:
     for service in (one.submitted for one in view.services.values() if not one.removing):
         settings = service.settings.backup
         if settings is not None and (row := view.specs.get(service.spec)) and (target := target_name(view, settings)):
-            names = (name for name in backed_up_data(row.spec, service.settings) if name not in decided and "{{" not in name)
+            names = (
+                name
+                for name in backed_up_data(view, service.name, row.spec, service.settings)
+                if name not in decided and "{{" not in name
+            )
             yield from (ScheduledVolume(name, service, target) for name in names)
 
 

@@ -12,6 +12,7 @@ from functools import cached_property
 from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.model import Config, Network, Secret, Service
 from stackd.engine.state.ownership import Claims, versions_of
+from stackd.engine.state.slot_volumes import is_slot_of
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, PushedImage, UserRole
 from stackd.engine.state.view import View
@@ -66,7 +67,9 @@ class LimitedAccess:
         """Return True if the user may mount, restore and remove a volume. `name` may be a template."""
         if any(self.claims_of_others.on_volume(name)):
             return False
-        is_mounted = any(claim.name == name for claim in self._own_claims.on_volume(name))
+        is_mounted = any(
+            claim.name == name or is_slot_of(name, claim.name, claim.service) for claim in self._own_claims.on_volume(name)
+        )
         return is_mounted or self.owns_name(name.partition("{{")[0])
 
     def owns_service(self, name: str) -> bool:

@@ -18,7 +18,7 @@ def restoring_service(view: View, volume: str) -> Service | None:
         if (
             service.settings.restores_missing
             and (row := view.specs.get(service.spec))
-            and volume in backed_up_data(row.spec, service.settings)
+            and volume in backed_up_data(view, service.name, row.spec, service.settings)
         ):
             return service
     return None

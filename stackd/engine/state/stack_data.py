@@ -12,8 +12,9 @@ from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, DataRollbac
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.ownership import is_preview
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.releases import Release
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.spec.rehearsal import RehearsalSettings
@@ -83,7 +84,10 @@ def copies_in_use(view: View, volumes: Iterable[str]) -> list[Volume]:
 def volumes_of(view: View, service: Service) -> set[str]:
     """Return the volumes and writable host folders that a service's present or queued version mounts."""
     rows = filter(None, map(view.specs.get, {service.spec, service.submitted.spec}))
-    return {name for row in rows for name in (*persistent_volumes(row.spec), *writable_folders(row.spec))}
+    replicas = max(service.settings.replicas, service.submitted.settings.replicas)
+    return {
+        name for row in rows for name in (*service_volumes(view, service.name, row.spec, replicas), *writable_folders(row.spec))
+    }
 
 
 def uses_data(view: View, service: Service, volumes: Collection[str]) -> bool:

@@ -10,7 +10,8 @@ import enum
 
 from stackd.engine.state.backup_folders import protected_folders
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, persistent_volumes, writable_folders
+from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, writable_folders
+from stackd.engine.state.slot_volumes import replica_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.view import View
 from stackd.spec.stack import MountType, TaskSpec, WhenLost
@@ -53,16 +54,16 @@ def data_of_task(view: View, task: Task) -> tuple[str, ...]:
 def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of all data that a replica mounts with `spec`."""
     folders = dict.fromkeys((*_known_folders(view, spec, slot), *(protected_folders(view, service, spec) if slot else ())))
-    return (*persistent_volumes(spec), *folders, *kept_volumes(view, service, spec, slot))
+    return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
 
 
 def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of the data without which a replica must not start."""
     if not slot or service.settings.when_lost is WhenLost.EMPTY:
-        return persistent_volumes(spec)
+        return replica_volumes(view, service.name, spec, slot)
     known = (path for path in _known_folders(view, spec, slot) if _folders_pin(view, service, spec))
     folders = dict.fromkeys((*known, *protected_folders(view, service, spec)))
-    return (*persistent_volumes(spec), *folders, *kept_volumes(view, service, spec, slot))
+    return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
 
 
 def is_pinned(view: View, task: Task) -> bool:

@@ -35,7 +35,9 @@ def has_excused_wait(view: View, service: Service) -> bool:
 def has_data_error(view: View, service: Service) -> bool:
     """Return True if a task of the service waits for a volume that should be restored, but can't be."""
     row = view.specs.get(service.spec) if VOLUME_UNDECIDED in _reasons(view, service) else None
-    return row is not None and any(is_missing(view, name) for name in backed_up_data(row.spec, service.settings))
+    return row is not None and any(
+        is_missing(view, name) for name in backed_up_data(view, service.name, row.spec, service.settings)
+    )
 
 
 def _reasons(view: View, service: Service) -> Iterator[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shlex
 
 from msgspec.structs import replace
 
@@ -142,3 +143,11 @@ def node_argument(view: View, node_id: NodeId) -> str:
     status = view.node_statuses.get(node_id)
     name = status.description.hostname if status is not None else ""
     return name if name and sum(one.description.hostname == name for one in view.node_statuses.values()) == 1 else node_id
+
+
+def copy_arguments(view: View, copy: Volume) -> str:
+    """Return the words that select a copy in a `stackd volume` command: its name and, if others are in use too, its node."""
+    others = [one for one in view.copies_of(copy.name) if one.key != copy.key]
+    is_unique = copy.hostname and all(one.hostname != copy.hostname for one in others)
+    node = f" --node {copy.hostname if is_unique else copy.node_id}"
+    return shlex.quote(copy.name) + node * any(one.holders for one in others)

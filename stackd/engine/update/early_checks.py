@@ -17,7 +17,8 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
 from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_mounts
+from stackd.engine.state.persistent_volumes import writable_mounts
+from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
@@ -88,7 +89,7 @@ def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:
         return False
     if not all(mount.source for mount in mounts):
         return True  # an anonymous volume is new each time
-    created = [copy_on(view, name, task.node_id).since or view.now for name in persistent_volumes(spec)]
+    created = [copy_on(view, name, task.node_id).since or view.now for name in task_volumes(view, task)]
     since = max(created, default=Instant(1))
     earlier = (other for other in others if other.node_id == task.node_id and view.status_of(other.id).running_at >= since)
     return not any(mounts <= writable_mounts(spec_of(view, other.spec)) for other in earlier)

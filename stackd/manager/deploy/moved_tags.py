@@ -11,6 +11,7 @@ from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
@@ -152,7 +153,8 @@ def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec
     if (service := view.service_named(f"{stack.name}_{one.name}")) is not None:
         candidates = [service]
     else:
-        holders = (held for name in persistent_volumes(spec) for copy in view.copies_of(name) for held in copy.holders)
+        volumes = service_volumes(view, f"{stack.name}_{one.name}", spec, one.settings.replicas)
+        holders = (held for name in volumes for copy in view.copies_of(name) for held in copy.holders)
         staying = {f"{stack.name}_{other.name}" for other in stack.services}
         candidates = [user for held in holders if (user := view.service_named(held.service)) is not None]
         candidates += [row for row in view.services_of_stack(stack.name) if row.name not in staying and not row.removing]

@@ -22,6 +22,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import release_histories
+from stackd.engine.state.slot_volumes import is_slot_of
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.named_environment import NamedEnvironment
@@ -239,10 +240,13 @@ def _likeness(old: VolumeUse, new: VolumeUse) -> int:
 
 def _nodes_with_data(view: View, use: VolumeUse) -> tuple[str, ...]:
     """Return the nodes on which a task has written to the volume, unless that copy is being deleted."""
-    copies = [copy for name in {use.template, use.volume} for copy in view.copies_of(name) if copy.since]
+    names = {use.template, use.volume}
+    if ".Task.Slot" in use.volume:
+        names |= {copy.name for copy in view.volumes.values() if is_slot_of(copy.name, use.volume, use.service)}
+    copies = [copy for name in names for copy in view.copies_of(name) if copy.since]
     copies = [copy for copy in copies if not (copy.removing or copy.discarded)]
     if use.volume != use.template:  # each service has its own volume under this template
-        copies = [one for one in copies if one.name == use.volume or any(held.service == use.service for held in one.holders)]
+        copies = [one for one in copies if one.name != use.template or any(held.service == use.service for held in one.holders)]
     return tuple(sorted({copy.hostname or copy.node_id for copy in copies}))
 
 

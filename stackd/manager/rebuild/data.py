@@ -18,7 +18,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import BackupTarget
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import identity_of
+from stackd.engine.state.volume_copies import copy_arguments, identity_of
 from stackd.manager.volumes.choice import AMBIGUOUS
 from stackd.manager.volumes.histories import own_snapshots
 from stackd.manager.volumes.missing_restores import choose_for_missing
@@ -47,7 +47,11 @@ def _target_of(view: View, service: Service) -> str:
 
 
 def _volumes_of(view: View, service: Service) -> tuple[str, ...]:
-    return backed_up_data(row.spec, service.settings) if (row := view.specs.get(service.spec)) is not None else ()
+    return (
+        backed_up_data(view, service.name, row.spec, service.settings)
+        if (row := view.specs.get(service.spec)) is not None
+        else ()
+    )
 
 
 def _gap(name: str, why: str, fix: str) -> GapView:
@@ -150,9 +154,8 @@ class DataForecast:
         return f"{first}{self._backup_command(copy, target)}{then}"
 
     def _backup_command(self, copy: Volume, target: str = "") -> str:
-        node = f" --node {copy.hostname}" if sum(bool(one.holders) for one in self._live.copies_of(copy.name)) > 1 else ""
         to = f" --to {target}" if target and copy.backup is not None and copy.backup.target != target else ""
-        return f"run `stackd volume backup {shlex.quote(copy.name)}{node}{to}`"
+        return f"run `stackd volume backup {copy_arguments(self._live, copy)}{to}`"
 
 
 def _location(view: View, target: str) -> str:

@@ -12,6 +12,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import copy_arguments
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
 from stackd.manager.volumes.views import backup_view
 
@@ -59,7 +60,8 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
         if copy.holders:
             due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None
             service = view.service_named(copy.holders[0].service)
-            name, retry = f"the volume {copy.name} on {copy.hostname}", f"run `stackd volume backup {copy.name}` to retry"
+            name = f"the volume {copy.name} on {copy.hostname}"
+            retry = f"run `stackd volume backup {copy_arguments(view, copy)}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
 
 

@@ -17,7 +17,8 @@ from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.slots import is_only_silent
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.stack_data import volumes_of
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
@@ -78,8 +79,8 @@ def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
 def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:
     """Return a volume of the group's replicas that is already on another node, as after an interrupted restore, or None."""
     holders = {holder for copy in group.copies for holder in copy.holders}
-    rows = filter(None, (view.specs.get(service.spec) for service in group.services))
-    copies = (copy for row in rows for name in persistent_volumes(row.spec) for copy in view.copies_of(name))
+    names = {name for service in group.services for name in volumes_of(view, service) if not is_folder(name)}
+    copies = (copy for name in sorted(names) for copy in view.copies_of(name))
     return next((copy for copy in copies if holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
 
 

@@ -205,11 +205,20 @@ class BackupHandlers:
         for name in filter(None, ("" if is_folder(request.volume) else request.volume, request.name)):
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
-        copies = self._copies(request.volume, "")
+        copies = [self._copy(request.volume, request.node)] if request.node else self._copies(request.volume, "")
         check_volume_change(self._view, caller.principal, caller.role, request.name or request.volume)
         node_id = self._destination(request, copies)
         target = self._source(request.source, request.volume, copies)
         own = min(copies, key=lambda copy: (copy.node_id != node_id, task_using(self._view, copy) is not None), default=None)
+        if (
+            request.node
+            and not request.name
+            and copies[0].node_id != node_id
+            and copy_on(self._view, request.volume, node_id).holders
+        ):
+            raise Refused(
+                "volume.there", f"{node_name(self._view, node_id)} already has its own data in volume {request.volume}"
+            )
         label = snapshot_label(self._view, own) if own is not None else request.volume
         found = await self._backups.snapshots(target, label, node_id)
         held, service = own if own and own.holders else None, restoring_service(self._view, request.volume)
@@ -242,7 +251,7 @@ class BackupHandlers:
 
     @handles(backups.MOVE_VOLUME)
     async def move(self, request: backups.MoveRequest, caller: Caller) -> AsyncIterator[backups.MoveProgress]:
-        copy, to = self._copy(request.volume, ""), find_node(self._view, request.to).id
+        copy, to = self._copy(request.volume, request.node), find_node(self._view, request.to).id
         if not copy.holders:
             raise Refused(
                 "volume.unused",
@@ -290,14 +299,14 @@ class BackupHandlers:
             raise Refused(
                 "volume.ambiguous",
                 f"cannot choose among several nodes to restore {request.volume} on",
-                hint="choose a node with --to",
+                hint="choose a node with --node or --to",
             )
         return nodes.pop()
 
     def _copy(self, name: str, node: str) -> Volume:
         copies = self._copies(name, node)
         if "{{" in name:
-            hint = "use a volume name without a template to enable backups"
+            hint = "name one replica's volume, as `stackd volume ls` lists it"
             raise Refused(
                 "volume.template",
                 f"cannot back up {name}: the template expands to several volumes, whose names only the node knows",

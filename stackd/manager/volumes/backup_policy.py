@@ -33,7 +33,9 @@ from stackd.engine.state.data_identity import (
     Upkeep,
 )
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.task_data import data_of_slot
 from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -62,7 +64,7 @@ def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        for name in backed_up_data(row.spec, service.settings):
+        for name in backed_up_data(view, service.name, row.spec, service.settings):
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
@@ -77,10 +79,11 @@ def settings_of(view: View, copy: Volume) -> BackupSettings | None:
 def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
     """Return the record that pauses a volume's scheduled backup, or None if it isn't paused.
 
-    The pause of any volume of the service counts, because the pre-backup command may write its dump into that one.
+    The pause of any volume of its replica counts, because the pre-backup command may write its dump into that one.
     """
-    row = view.specs.get(backup.service.spec)
-    names = (backup.copy.name, *(backed_up_data(row.spec, backup.service.settings) if row is not None else ()))
+    service, row = backup.service, view.specs.get(backup.service.spec)
+    slots = (holder.slot for holder in backup.copy.holders if holder.service == service.name)
+    names = (backup.copy.name, *(name for slot in slots if row for name in data_of_slot(view, service, row.spec, slot)))
     return next(filter(None, (backup_pause(view, name) for name in names)), None)
 
 
@@ -92,7 +95,9 @@ def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
     for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():
         row = view.specs.get(service.spec)
         if row is not None and service.settings.backup is not None and not service.removing:
-            pauses = filter(None, (backup_pause(view, name) for name in backed_up_data(row.spec, service.settings)))
+            pauses = filter(
+                None, (backup_pause(view, name) for name in backed_up_data(view, service.name, row.spec, service.settings))
+            )
             found.update({pause.volume: (pause, service) for pause in pauses})
     return found
 
@@ -143,7 +148,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
         if settings is None or row is None or service.removing:
             continue
         yield from folder_warnings(view, service, settings)
-        if not backed_up_data(row.spec, service.settings):
+        if not backed_up_data(view, service.name, row.spec, service.settings):
             yield WarningView(
                 message=f"{service.name} has a backup schedule but no volume",
                 hint="mount a named volume, name a bind mount in `backup.folders`, or remove the backup setting",
@@ -153,7 +158,12 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             what = f"to the target {settings.to}, which does not exist" if settings.to else _why_no_target(len(targets))
             hint = f"run `stackd backup target add {settings.to or 'NAME'} DIR`, or use a target from `stackd backup target ls`"
             yield WarningView(message=f"{service.name} is set to be backed up {what}", hint=hint)
-        yield from _new_volume_warnings(view, service, backed_up_data(row.spec, service.settings), target_name(view, settings))
+        yield from _new_volume_warnings(
+            view, service, backed_up_data(view, service.name, row.spec, service.settings), target_name(view, settings)
+        )
+        for name in [name for name in persistent_volumes(row.spec) if "{{" in name and view.copies_of(name)]:
+            hint = "use only {{.Task.Slot}}, with or without {{.Service.Name}}, in a volume's name, and upgrade all managers"
+            yield WarningView(message=f"the volume {name} can't be backed up, because only its node knows its name", hint=hint)
         if missing := _without_restic(view, service):
             where = ", ".join(missing)
             yield WarningView(

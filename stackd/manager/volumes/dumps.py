@@ -11,6 +11,7 @@ import shlex
 from itertools import pairwise
 from string import Template
 
+from stackd.engine.state.slot_volumes import is_slot_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.spec.stack import ContainerSpec
@@ -23,8 +24,11 @@ def dump_of(view: View, copy: Volume, command: str) -> str:
     is unknown.
     """
     services = filter(None, (view.service_named(holder.service) for holder in copy.holders))
-    rows = filter(None, (view.specs.get(service.spec) for service in services))
-    return next(filter(None, (dump_path(command, row.spec.container, copy.name) for row in rows)), "")
+    containers = ((one.name, row.spec.container) for one in services if (row := view.specs.get(one.spec)) is not None)
+    mounts = (
+        (one, mount.source) for name, one in containers for mount in one.mounts if is_slot_of(copy.name, mount.source, name)
+    )
+    return next(filter(None, (dump_path(command, container, source) for container, source in mounts)), "")
 
 
 def dump_path(command: str, container: ContainerSpec, volume: str) -> str:

@@ -37,28 +37,31 @@ class VolumeHandlers:
     @handles(VOLUMES)
     async def volumes(self, request: Empty, caller: Caller) -> Volumes:
         rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
-        return Volumes(items=tuple(map(self._show, rows)))
+        return Volumes(items=tuple(map(self._show, rows)), selects_copies=True)
 
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:
         to = find_node(self._view(), request.to).id if request.to else NodeId("")
         if to:  # the services would run on other data, or on another node
             check_volume_change(self._view(), caller.principal, caller.role, request.name, "switch the copy of")
-        await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to))
+        node = self._copy(request.name, request.node).node_id if request.node else NodeId("")
+        await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to, node=node))
         return Empty()
 
     @handles(REMOVE_VOLUME)
     async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
-        """Delete a volume's data on one node. The requested node is looked up in the volume's records rather than the node
-        list, because it may have left the cluster.
-        """
-        copies = [copy for copy in self._view().copies_of(request.name) if request.node in ("", copy.node_id, copy.hostname)]
+        copy = self._copy(request.name, request.node)
+        await self._command(RemoveVolume(name=copy.name, node=copy.node_id, principal=caller.principal))
+        return Empty()
+
+    def _copy(self, name: str, node: str) -> Volume:
+        """Return a volume's copy on a node. The node is looked up in the volume's records, because it may have left."""
+        copies = [copy for copy in self._view().copies_of(name) if node in ("", copy.node_id, copy.hostname)]
         if not copies:
             raise NotFound(
-                "volume.unknown", f'no matching copy of volume "{request.name}"', hint="run `stackd volume ls` to list volumes"
+                "volume.unknown", f'no matching copy of volume "{name}"', hint="run `stackd volume ls` to list volumes"
             )
         if len(copies) > 1:
             where = ", ".join(sorted(copy.hostname or copy.node_id for copy in copies))
-            raise Refused("volume.ambiguous", f"{request.name} is on several nodes: {where}", hint="choose a node with --node")
-        await self._command(RemoveVolume(name=request.name, node=copies[0].node_id, principal=caller.principal))
-        return Empty()
+            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")
+        return copies[0]

@@ -80,8 +80,9 @@ class TargetSurveyor:
         """List the targets of the new volumes in `stacks`, so that a plan can say if they will wait."""
         view = self._writer.view
         volumes: dict[str, set[str]] = {}
-        for service in (service for stack in stacks for service in stack.services):
-            names = {name for name in backed_up_data(service.task, service.settings) if is_new(view, name)}
+        for stack, service in ((one, own) for one in stacks for own in one.services):
+            covered = backed_up_data(view, f"{stack.name}_{service.name}", service.task, service.settings)
+            names = {name for name in covered if is_new(view, name)}
             if names and service.settings.backup and (target := target_name(view, service.settings.backup)):
                 volumes.setdefault(target, set()).update(names)
         with suppress(TimeoutError, Unavailable):

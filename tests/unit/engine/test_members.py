@@ -3,9 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.hold_inputs import HoldCopy
-from stackd.engine.admit.inputs import ForceUpdate, Rejected, RestartVolumeUsers, UpdateNode
+from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, Rejected, ReleaseVolume, RestartVolumeUsers, UpdateNode
 from stackd.engine.forecast import forecast
 from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.outcomes import OutcomeState
@@ -239,3 +240,24 @@ def test_unhealthy_tasks_lose_their_traffic_unless_all_are_unhealthy():
     for index, check, expected in ((0, "no", [False, True]), (1, "no", [True, True]), (0, "", [True, False])):
         cluster.report(cluster.live()[index], TaskState.RUNNING, failed_check=check)
         assert [takes_traffic(cluster.view, task) for task in cluster.tasks()] == expected
+
+
+def test_hint_releases_one_of_two_lost_copies():
+    db = Database("plain")
+    db.crash(2)
+    db.crash(3)
+    assert "`stackd volume release data --node host3`" in db.view.status_of(db.live("shop_db")[2].id).error
+    db.submit(ReleaseVolume(name="data", node="node3", principal=TEST_USER))
+    assert [len(db.view.volumes.get(f"data@node{one}").holders) for one in (2, 3)] == [1, 0]
+
+
+def test_upgrade_gives_each_slot_its_own_record_and_moves_no_task():
+    cluster = ToyCluster(2, level=7)
+    cluster.run(with_volume("v1", "{{.Service.Name}}-{{.Task.Slot}}"), settings(3))
+    cluster.settle()
+    cluster.crash(2)
+    tasks = cluster.live()
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    found = {copy.key: [one.slot for one in copy.holders] for copy in cluster.view.volumes.values() if copy.since}
+    assert found == {"shop_web-1@node1": [1], "shop_web-2@node2": [2], "shop_web-3@node1": [3]}
+    assert cluster.live() == tasks

@@ -324,7 +324,7 @@ def test_release_of_a_lost_copy_leaves_the_copies_on_connected_nodes_to_their_re
     cluster, member = ToyCluster(nodes=3), a_database("v1", a_volume(name))
     cluster.run(member, settings(3))
     cluster.settle()
-    before = {copy.node_id: copy.holders for copy in cluster.view.copies_of(name)}
+    before = {copy.key: copy for copy in cluster.view.volumes.values()}
     cluster.crash(3)
     if others == "scaled to 0":
         cluster.run(member, settings(0))
@@ -332,6 +332,6 @@ def test_release_of_a_lost_copy_leaves_the_copies_on_connected_nodes_to_their_re
         cluster.drain(1)
     cluster.rounds(50, SECOND)
     cluster.submit(ReleaseVolume(name=name, principal=SYSTEM))
-    after = {copy.node_id: copy.holders for copy in cluster.view.copies_of(name)}
+    after = {copy.node_id: cluster.view.volumes.get(key).holders for key, copy in before.items()}
     assert after["node3"] == ()
-    assert all(before[node][0] in after[node] for node in ("node1", "node2"))
+    assert all(copy.holders[0] in after[copy.node_id] for copy in before.values() if copy.node_id != "node3")

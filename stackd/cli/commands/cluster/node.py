@@ -239,7 +239,8 @@ def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, 
     to = candidates[0] if len(candidates) == 1 else "NODE"
     click.echo(f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:", err=True)
     for name, slots in stopping.items():
-        click.echo(f"  {', '.join(slots)}: `stackd volume move {name} --to {to}`", err=True)
+        which = f" --node {target.hostname}" * (sum(one.name == name and bool(one.used_by) for one in volumes) > 1)
+        click.echo(f"  {', '.join(slots)}: `stackd volume move {name}{which} --to {to}`", err=True)
     if invocation.interactive and not yes and not ask(invocation, "Drain the node now?"):
         raise Refused("node.drain.declined", "nothing was changed")
 

@@ -30,7 +30,7 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView
-from stackd.base.errors import NotFound
+from stackd.base.errors import NotFound, Refused
 from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.core.groups import Group
@@ -85,10 +85,11 @@ def inspect(invocation: Invocation, name: str) -> None:
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
 @click.argument("name")
 @click.option("--to", default="", metavar="NODE", help="Use this node's copy of the volume from now on.")
+@click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to give up, if several are in use.")
 @result_option
 @host_option
 @pass_invocation
-def release(invocation: Invocation, name: str, to: str) -> None:
+def release(invocation: Invocation, name: str, to: str, node: str) -> None:
     """Release a volume from its node.
 
     Use this if the node or the data is permanently lost, or if `stackd status` asks you to choose the data. The service then
@@ -96,7 +97,8 @@ def release(invocation: Invocation, name: str, to: str) -> None:
     backups pause until `stackd backup resume`.
     """
     with invocation.daemon() as daemon:
-        daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
+        _check_node_option(daemon, node)
+        daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to, node=node))
         problems = daemon.call(STATUS, Empty()).problems or ()
     report(name)
     if any((one.kind, one.subject) == ("backup-paused", name) for one in problems):
@@ -191,6 +193,11 @@ def _poll_services(daemon: Daemon, name: str) -> PollResult:
     )
 
 
+def _check_node_option(daemon: Daemon, node: str) -> None:
+    if node and not daemon.call(VOLUMES, Empty()).selects_copies:
+        raise Refused("volume.ambiguous", "the manager is too old for --node, and would ignore it", hint="upgrade the managers")
+
+
 def _print_step(invocation: Invocation, step: str) -> None:
     if step and (invocation.live or step.startswith("waiting")):
         click.echo(step, err=True)
@@ -199,7 +206,7 @@ def _print_step(invocation: Invocation, step: str) -> None:
 @volume.command(epilog=example("stackd volume snapshots shop_data", "stackd volume snapshots shop_data --from nas -o json"))
 @click.argument("name")
 @click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
-@click.option("--node", default="", metavar="NODE", help="For a global service, the node whose backups to list.")
+@click.option("--node", default="", metavar="NODE", help="Node whose backups to list, if several have the volume.")
 @output_option("table", "json", "name")
 @host_option
 @pass_invocation
@@ -229,6 +236,7 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
 )
 @click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
 @click.option("--to", default="", metavar="NODE", help="Node to restore to (default: the volume's current node).")
+@click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to restore, if several are in use.")
 @click.option(
     "--as",
     "new_name",
@@ -246,6 +254,7 @@ def restore(
     snapshot: str,
     source: str,
     to: str,
+    node: str,
     new_name: str,
     detach: bool,
     timeout: Duration,
@@ -256,8 +265,9 @@ def restore(
     --to, the service moves to that node. Scheduled backups pause until `stackd backup resume`, and the retention policy
     (`keep`) never deletes the restored snapshot.
     """
-    request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name)
+    request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name, node=node)
     with invocation.daemon() as daemon:
+        _check_node_option(daemon, node)
         restored = None
         for update in daemon.stream(RESTORE_VOLUME, request):
             _print_step(invocation, update.step)
@@ -300,6 +310,7 @@ def _pause_note(name: str) -> str:
 )
 @click.argument("name")
 @click.option("--to", required=True, metavar="NODE", help="Destination node.")
+@click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to move, if several are in use.")
 @click.option(
     "--through", default="", metavar="TARGET", help="Backup target to transfer the data through (default: as for `backup`)."
 )
@@ -307,15 +318,16 @@ def _pause_note(name: str) -> str:
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def move(invocation: Invocation, name: str, to: str, through: str, detach: bool, timeout: Duration) -> None:
+def move(invocation: Invocation, name: str, to: str, node: str, through: str, detach: bool, timeout: Duration) -> None:
     """Move a volume and its services to another node.
 
     The services keep running while most of the data is copied, and are stopped for the rest. Their other volumes are moved too.
     If the move fails, they resume on the original node. The old copy is kept but not used.
     """
     with invocation.daemon() as daemon:
+        _check_node_option(daemon, node)
         moved = None
-        for update in daemon.stream(MOVE_VOLUME, MoveRequest(volume=name, to=to, through=through)):
+        for update in daemon.stream(MOVE_VOLUME, MoveRequest(volume=name, to=to, through=through, node=node)):
             _print_step(invocation, update.step)
             moved = update.moved or moved
         assert moved is not None

@@ -19,8 +19,9 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.release_history import releases_of
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.stack_data import copies_in_use, stack_data, update_stack_data
 from stackd.engine.state.view import View
 
@@ -69,14 +70,22 @@ class CheckpointRequest:
 
 def _protected_volumes(view: View, manifest: StackManifest) -> tuple[str, ...]:
     owners = (one for one in manifest.services if one.settings.backup is not None and one.settings.backup.before_update)
-    names = {name for one in owners for name in backed_up_data(spec_of(view, one.spec), one.settings)}
+    names = {
+        name
+        for one in owners
+        for name in backed_up_data(view, f"{manifest.name}_{one.name}", spec_of(view, one.spec), one.settings)
+    }
     return tuple(sorted({copy.name for copy in copies_in_use(view, names)}))
 
 
 def _users_of(view: View, manifest: StackManifest, volumes: Collection[str]) -> set[str]:
     """Return the full names of the services that will mount one of the volumes, and of all that depend on them."""
-    specs = {one.name: spec_of(view, one.spec) for one in manifest.services}
-    found = {name for name, spec in specs.items() if {*persistent_volumes(spec), *writable_folders(spec)}.intersection(volumes)}
+    found = set()
+    for one in manifest.services:
+        spec = spec_of(view, one.spec)
+        named = service_volumes(view, f"{manifest.name}_{one.name}", spec, one.settings.replicas)
+        if {*named, *writable_folders(spec)}.intersection(volumes):
+            found.add(one.name)
     needs = {one.name: {other.service for other in one.settings.depends_on} for one in manifest.services}
     while more := {name for name, others in needs.items() if others & found} - found:
         found |= more

@@ -30,6 +30,7 @@ from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.releases import RELEASES_LEVEL
+from stackd.engine.state.slot_volumes import expand_recorded_templates
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
 
@@ -188,6 +189,7 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(present, feature_level=given.level))
     draft.level = given.level
+    expand_recorded_templates(draft)
     if present.feature_level < Volume.needs_level <= given.level:
         track_existing_volumes(draft)
     if present.feature_level < DATA_IDENTITY_LEVEL <= given.level:

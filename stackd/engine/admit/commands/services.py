@@ -23,7 +23,7 @@ from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import is_preview, source_of
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_data import own_anonymous_volumes
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
@@ -159,7 +159,8 @@ def _describe_change(view: View, before: Service, after: Service) -> str:
 def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None:
     """Mark a service for removal. Its name is freed at once, and its record is deleted after its last task."""
     row = draft.specs.get(service.spec)
-    for copy in [copy for name in (persistent_volumes(row.spec) if row is not None else ()) for copy in draft.copies_of(name)]:
+    names = service_volumes(draft, service.name, row.spec, service.settings.replicas) if row is not None else ()
+    for copy in [copy for name in names for copy in draft.copies_of(name)]:
         draft.put(msgspec.structs.replace(copy, left_by=source_of(draft, service.stack)))
     if is_preview(draft, service.stack):
         for copy in own_anonymous_volumes(draft, service):

@@ -4,7 +4,7 @@ and deleting unused copies.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from enum import IntEnum, auto
 
 import msgspec
@@ -32,6 +32,10 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.slot_volumes import (
+    expand_recorded_templates,
+    with_slot,
+)
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_data import data_of_slot, data_of_task
 from stackd.engine.state.task_state import TaskState
@@ -39,6 +43,7 @@ from stackd.engine.state.values import Availability, NodeState, PauseReason, Vol
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     as_next_generation,
+    copy_arguments,
     copy_on,
     find_dispute,
     is_gone,
@@ -64,16 +69,18 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     """Unpin replicas from the node that has their volume, so that they start without the data or with the copy on the node
     `to`.
     """
-    if given.to and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
+    if given.to and given.node in ("", given.to) and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
         message = f"the copy on {copy.hostname} stays in use"
     elif given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
-    elif _waits_for_decision(draft, given.name):
+    elif not given.node and _waits_for_decision(draft, given.name):
         _give_up(draft, [copy for copy in draft.copies_of(given.name) if copy.candidacy is Candidacy.FOUND])
         pause_backups(draft, given.name, PauseReason.RELEASED)
         message = "the new volume may start empty"
-    elif copies := _copies_to_release(draft, given.name):
+    elif copies := _copies_to_release(draft, given.name, given.node):
         _give_up(draft, copies)
+        for name in sorted({copy.name for copy in copies} - {given.name}):
+            record_decision(draft, name)
         nodes = ", ".join(copy.hostname or copy.node_id for copy in copies)
         message = f"volume released on {nodes}; its tasks may start without the data"
     else:
@@ -95,13 +102,23 @@ def _end_warnings(draft: Draft, copy: Volume) -> bool:
     return True
 
 
-def _copies_to_release(view: View, name: str) -> list[Volume]:
+def _copies_to_release(view: View, name: str, node: str) -> list[Volume]:
     """Return the copies that a release without `to` gives up: those that are most certainly lost, so that the other replicas
     keep their data. A disputed copy belongs to no replica, and would block the empty start that the user has chosen.
     """
-    copies = [copy for copy in _copies(view, name) if not is_stale(copy)]
+    copies = [
+        copy
+        for copy in _copies_of_template(view, name) or _copies(view, name)
+        if not is_stale(copy) and node in ("", copy.node_id)
+    ]
     worst = max((_loss_of(view, copy) for copy in copies if copy.holders), default=_Loss.NONE)
     return [copy for copy in copies if _loss_of(view, copy) >= worst or copy.candidacy is Candidacy.DISPUTED]
+
+
+def _copies_of_template(view: View, name: str) -> list[Volume]:
+    """Return the replicas' copies for a slot template, which was their common name until version 1.2."""
+    copies = sorted(view.volumes.values(), key=lambda copy: copy.key) if "{{" in name else ()
+    return [copy for copy in copies if any(with_slot(name, one.service, one.slot) == copy.name for one in copy.holders)]
 
 
 def _loss_of(view: View, copy: Volume) -> _Loss:
@@ -153,6 +170,8 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
     is_confirmation = bool(copy.holders) and find_dispute(draft, copy.name, copy.node_id) is not None
     replaced = [] if is_confirmation else replaced_copies(draft, copy.name, copy.node_id, lineage)
     others = [one for one in draft.copies_of(copy.name) if one.node_id != copy.node_id]
+    if given.node:
+        replaced = [one for one in others if one.node_id == given.node]
     holders = (*copy.holders, *(holder for one in replaced for holder in one.holders if holder not in copy.holders))
     if all(one in replaced for one in others if one.holders) and not (holders and is_folder(copy.name)):
         holders = _replicas_using(draft, copy.name) or holders
@@ -179,7 +198,7 @@ def _replicas_using(view: View, name: str) -> tuple[Holder, ...]:
     )
 
 
-def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -> None:
+def record_volume_locations(draft: Draft, locations: Collection[VolumeLocation]) -> None:
     """Record which nodes already store the volume data of the given replicas, so that the replicas are scheduled there.
     Replicas that are already pinned to a node for that volume are skipped.
     """
@@ -191,6 +210,8 @@ def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -
         if copy.since and not copy.holders:
             copy = as_next_generation(draft, copy, lineage_on_disk(copy, draft.now))
         draft.put(msgspec.structs.replace(copy, holders=(*copy.holders, holder), since=copy.since or draft.now))
+    if locations:
+        expand_recorded_templates(draft)
 
 
 def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
@@ -213,7 +234,7 @@ def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
         pause_after_release(draft, copy)
     elif copy.holders:
         users = ", ".join(f"{one.service}.{one.slot}" for one in copy.holders)
-        hint = f"run `stackd volume release {given.name}` first"
+        hint = f"run `stackd volume release {copy_arguments(draft, copy)}` first"
         raise Refusal("volume.needed", f"volume {given.name} on {copy.hostname} holds the data of {users}", hint)
     if copy.node_id in draft.nodes and not is_folder(copy.name):
         draft.put(msgspec.structs.replace(copy, removing=True, holders=(), candidacy=None))
