@@ -76,6 +76,7 @@ class TaskHandle:
     pid: int = 0
     image_port: int = 0
     is_early: bool = False
+    mismatched_volumes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

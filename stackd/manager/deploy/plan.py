@@ -43,6 +43,7 @@ from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
 from stackd.manager.views.members import member_warnings
 from stackd.manager.views.runs import planned_times
+from stackd.manager.views.volume_options import changed_option_warnings
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.redact import redact_values
@@ -125,6 +126,7 @@ def make_plan(
             *moved_tag_warnings(moved.values()),
             *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
             *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
+            *changed_option_warnings(before, after, (one.name for one in touched)),
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, after, {one.stack for one in changed.values()}),
             *member_warnings(before, after, list(changed)),

@@ -46,6 +46,7 @@ from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.users import user_problems
+from stackd.manager.views.volume_options import volume_option_problems
 
 
 class Finder(NamedTuple):
@@ -67,6 +68,7 @@ FINDERS = (
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
     Finder("members", lambda view, _now: member_problems(view)),
+    Finder("volumes", lambda view, _now: volume_option_problems(view)),
     Finder("backups", backup_problems),
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("drills", drill_problems),

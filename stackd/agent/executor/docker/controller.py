@@ -37,6 +37,7 @@ from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.exec import DockerExec
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.docker.volume_options import mismatched_volumes
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
 from stackd.agent.executor.health import resolve_health_check
@@ -106,7 +107,8 @@ class DockerController:
 
     async def prepare(self) -> TaskHandle:
         await self._wait_pending()
-        return await self._creation.prepare()
+        handle, mounts = await self._creation.prepare(), self._context.spec.container.mounts
+        return replace(handle, mismatched_volumes=await mismatched_volumes(self._engine, mounts))
 
     async def prestart(self) -> None:
         """Start the container with its program blocked, if possible, while the task waits for the one that it replaces to stop.

@@ -1,0 +1,44 @@
+"""Results describe what runs, also where only Docker knows it: the options of a volume, and an image's VOLUME."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.integration.node.conftest import IMAGE
+
+IDLE = ["python3", "-c", "import time; time.sleep(999)"]
+CRASH = ["python3", "-c", "raise SystemExit('no database')"]
+
+
+def apply(node, service, rest):
+    deploy = {"update_config": {"monitor": "3s"}, "restart_policy": {"delay": "100ms"}}
+    web = {"image": IMAGE, "command": IDLE, "stop_signal": "SIGKILL", "deploy": deploy} | service
+    (node.home / "shop.yaml").write_text(json.dumps({"services": {"web": web}} | rest))
+    return node.cli("apply", "--yes", "-f", node.home / "shop.yaml")
+
+
+def test_changed_options_of_a_volume_are_reported_for_as_long_as_they_do_not_apply(docker_node):
+    def with_size(size, name="files"):
+        volume = {"name": name, "driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": f"size={size}"}}
+        done = apply(docker_node, {"volumes": ["files:/files"]}, {"volumes": {"files": volume}})
+        assert done.code == 0, done.err
+        return done.err.count("are not applied"), "are not applied" in docker_node.cli("status").out
+
+    assert with_size("1m") == (0, False)
+    assert with_size("2m") == (2, True), "before and after the deployment"
+    assert with_size("2m") == (1, True)
+    assert with_size("2m", name="larger") == (0, False)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("change", "code"), [("VOLUME /data", 5), ("ENV A=1", 6)])
+def test_defaults_fail_a_first_deployment_early_and_roll_back_only_without_a_kept_volume(docker_node, engine, change, code):
+    engine.docker("commit", "--change", change, engine.docker("create", IMAGE, "true").strip(), "app")
+    line = {"x-stackd": {"defaults": "1.2", "dialect": "compose"}}
+    first = apply(docker_node, {"image": "app", "command": CRASH}, line)
+    assert (first.code, "crash 3" in first.err, "no database" in first.err) == (5, True, True), first.err
+    assert apply(docker_node, {"image": "app"}, line).code == 0
+    bad = apply(docker_node, {"image": "app", "command": CRASH}, line)
+    assert (bad.code, "rollback" in bad.err) == (code, True), bad.err
