@@ -10,12 +10,11 @@ import asyncio
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate
 
 from stackd.base.errors import StackdError
-from stackd.base.records import encode
-from stackd.engine.admit.inputs import OBSERVATIONS, DeployRevision, Input, Reply
+from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
 from stackd.engine.admit.precondition import Precondition
+from stackd.manager.core.input_size import encoded_size
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
@@ -32,14 +31,6 @@ BATCH_BYTES = 300 * 1024
 """Maximum encoded size of the queued requests that are processed into one Raft log entry. It leaves room for the resulting
 state changes within the entry's 1 MiB limit. A larger request is processed alone.
 """
-
-
-def encoded_size(given: Input, limit: int) -> int:
-    """Return the size of an input in bytes if that is at most `limit`, and otherwise some larger number. A deployment of
-    thousands of stacks is then not encoded to the end.
-    """
-    totals = accumulate(len(encode(stack)) for stack in given.stacks) if isinstance(given, DeployRevision) else ()
-    return next((total for total in totals if total > limit), 0) or len(encode(given))
 
 
 @dataclass(slots=True)

@@ -13,7 +13,6 @@ from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.view import View
-from stackd.security.internal_ca import is_private_name
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TLS_AUTO, ExternalKind, Mount, MountType, ServiceSpec, StackSpec, WhenLost
@@ -82,6 +81,8 @@ def takeover_warnings(before: View, stacks: Sequence[StackSpec], environment: st
 
 def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[WarningView]:
     """Yield warnings about what previews still have in common with other stacks. `after` is the state with them deployed."""
+    from stackd.security.internal_ca import is_private_name  # lazy import: `stackd validate` needs no cryptography
+
     has_acme = after.cluster is not None and after.cluster.acme is not None and bool(after.cluster.acme.email)
     for stack in stacks:
         attached = {one.network for service in stack.services for one in effective_task(service).networks}

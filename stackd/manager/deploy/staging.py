@@ -22,7 +22,7 @@ from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import Owner
-from stackd.manager.core.inbox import encoded_size
+from stackd.manager.core.input_size import encoded_size
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
