@@ -1,6 +1,7 @@
-"""Records the commit in wheels and source distributions, for `stackd version`. All other settings are in pyproject.toml."""
+"""Adds the JSON schemas, and the commit for `stackd version`, to built packages. All other settings are in pyproject.toml."""
 
 import runpy
+import shutil
 from pathlib import Path
 
 from setuptools import setup
@@ -21,6 +22,8 @@ class BuildWithCommit(build_py):
         super().run()
         if not self.editable_mode:
             record_commit(self.build_lib)
+            for name in ("stack.schema.json", "settings.schema.json"):  # the cluster file's schema is generated
+                shutil.copyfile(Path("schemas", name), Path(self.build_lib, "stackd/spec", name))
 
 
 class SdistWithCommit(sdist):

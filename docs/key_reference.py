@@ -11,7 +11,7 @@ from stackd.spec.plain.key import Need, PlainKey
 from stackd.spec.plain.table import PLAIN_KEYS
 
 ROOT = Path(__file__).parents[1]
-SCHEMA = ROOT / "stackd/spec/stack.schema.json"
+SCHEMA = ROOT / "schemas/stack.schema.json"
 PAGE = ROOT / "docs/reference/stack-file.md"
 
 _HEADER = "| Key | Value | Description | Needs |\n|---|---|---|---|\n"
@@ -23,7 +23,7 @@ def generated_files() -> dict[Path, str]:
     schema = _schema()
     before, rest = PAGE.read_text("utf-8").split(_HEADER)
     page = before + _HEADER + "\n".join(map(_row, PLAIN_KEYS)) + re.sub(r"\A(\|.*\n)*", "\n", rest)
-    return {SCHEMA: schema, ROOT / "schemas" / SCHEMA.name: schema, PAGE: page}
+    return {SCHEMA: schema, PAGE: page}
 
 
 def _schema() -> str:

@@ -31,7 +31,7 @@ PYTHONS = (11, 12, 13, 14)
 GLIBC = 36
 """Minor version of the oldest supported glibc, which is Debian 12's."""
 
-_SOURCES = ("pyproject.toml", "README.md", "LICENSE", "NOTICE")
+_SOURCES = ("pyproject.toml", "setup.py", "README.md", "LICENSE", "NOTICE")
 _COMPLETIONS = {
     "bash": "usr/share/bash-completion/completions/stackd",
     "zsh": "usr/share/zsh/vendor-completions/_stackd",
@@ -99,6 +99,7 @@ def _install_libraries(packages: Path, pythons: Sequence[int], scratch: Path) ->
 def _install_stackd(packages: Path, source: Path) -> None:
     """Install stackd from a copy of the checkout, so that nothing left by an earlier build gets in."""
     shutil.copytree(CHECKOUT / "stackd", source / "stackd", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(CHECKOUT / "schemas", source / "schemas")
     for name in _SOURCES:
         shutil.copy(CHECKOUT / name, source)
     commit = runpy.run_path(str(CHECKOUT / "stackd/util/build_commit.py"))["build_commit"]()

@@ -3,14 +3,13 @@
 The stack file loader does not use its schema: the readers in `read/` give better errors, with positions, units and suggestions.
 Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings`).
 
-The schemas are in this package so that the wheel includes them. `schemas/` has copies rather than symlinks, because an editor
-that fetches a symlink by URL gets only the link text. `make key-reference` writes the plain keys (`spec.plain`) into the
-stack file's schema and copies it. Tests keep the copies identical.
+The schemas are committed in `schemas/`, where editors fetch them, and `setup.py` copies them into the built package.
+`make key-reference` writes the plain keys (`spec.plain`) into the stack file's schema.
 """
 
 from __future__ import annotations
 
-from importlib.resources import files
+from pathlib import Path
 
 
 def schema_text(of: str = "stack") -> str:
@@ -19,4 +18,5 @@ def schema_text(of: str = "stack") -> str:
         from stackd.spec.cluster_file.schema import cluster_schema_text  # lazy import: most commands don't need its keys
 
         return cluster_schema_text()
-    return files("stackd.spec").joinpath(f"{of}.schema.json").read_text("utf-8")
+    installed = Path(__file__).resolve().with_name(f"{of}.schema.json")
+    return (installed if installed.exists() else installed.parents[2] / "schemas" / installed.name).read_text("utf-8")

@@ -270,7 +270,7 @@ def _verdicts(chosen: dict[Mutant, tuple[str, ...]], processes: int, seeds: int)
 
 
 def _copy(to: Path) -> Path:
-    for name in ("stackd", "tests", "pyproject.toml"):
+    for name in ("stackd", "schemas", "tests", "pyproject.toml"):
         source = ROOT / name
         if source.is_dir():
             shutil.copytree(source, to / name, ignore=shutil.ignore_patterns("__pycache__"))

@@ -14,6 +14,8 @@ from tests.support.hosts.node import free_port
 
 pytestmark = pytest.mark.needs("git")
 
+SCHEMAS = {"spec/stack.schema.json", "spec/settings.schema.json"}
+
 
 def _files(package: Path) -> set[str]:
     return {str(path.relative_to(package)) for path in package.rglob("*") if path.is_file() and "__pycache__" not in path.parts}
@@ -33,7 +35,7 @@ def _head(repository: Path) -> str:
 
 def test_pip_install_from_a_git_url_includes_all_package_files_and_the_commit(repository: Path, programs: Path) -> None:
     assert programs.parent in _package(programs).parents
-    assert _files(_package(programs)) == _files(repository / "stackd")
+    assert _files(_package(programs)) == _files(repository / "stackd") | SCHEMAS
     assert _commit(programs) == _head(repository)
 
 
@@ -44,7 +46,7 @@ def test_pip_install_from_an_sdist_includes_all_package_files_and_the_commit(
     run(sys.executable, "-c", build, tmp_path, cwd=repository)
     (package,) = tmp_path.glob("stackd-*.tar.gz")
     programs = install(str(package))
-    assert _files(_package(programs)) == _files(repository / "stackd")
+    assert _files(_package(programs)) == _files(repository / "stackd") | SCHEMAS
     assert _commit(programs) == _head(repository)
     assert run("git", "-C", repository, "status", "--porcelain") == ""
 

@@ -17,8 +17,6 @@ from stackd.gitops.snapshot import ReadResult
 from stackd.spec.schema import schema_text
 from tests.support.builders.sources import a_stack_file, write
 
-COPY = Path(__file__).parents[3] / "schemas" / "settings.schema.json"
-
 SETTINGS = """\
 approval: manual
 notify: [ops_chat]
@@ -32,8 +30,7 @@ stacks:
 """
 
 
-def test_published_json_schema_for_stackd_yaml_equals_the_one_in_the_package() -> None:
-    assert COPY.read_text("utf-8") == schema_text("settings")
+def test_schema_of_the_settings_is_valid_draft_7() -> None:
     Draft7Validator.check_schema(json.loads(schema_text("settings")))
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -25,11 +24,6 @@ DEPLOY = DEFINITIONS["deploy"]["properties"]
 SERVICE = DEFINITIONS["service"]["properties"]
 IPAM = DEFINITIONS["network"]["properties"]["ipam"]["anyOf"][0]
 GENERIC = DEPLOY["resources"]["properties"]["reservations"]["properties"]["generic_resources"]["items"]
-COPY = Path(__file__).parents[3] / "schemas" / "stack.schema.json"
-
-
-def test_published_stack_schema_equals_the_bundled_one() -> None:
-    assert COPY.read_text("utf-8") == schema_text()
 
 
 def test_stack_schema_is_valid_draft_7() -> None:
