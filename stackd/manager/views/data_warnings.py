@@ -27,11 +27,12 @@ WRITERS_SHOWN = 4
 
 
 def data_warnings(view: View) -> Iterator[ProblemView]:
-    """Yield the warnings for `stackd status`: two writers, abandoned copies, and external volumes that began empty."""
+    """Yield the warnings for `stackd status`: two writers, and copies that are abandoned, empty or beyond `when_lost`."""
     yield from _shared_directories(view)
     for copy in view.volumes.values():
         yield from _abandoned(view, copy)
         yield from _empty_external(view, copy)
+        yield from _unrestorable(view, copy)
 
 
 def planned_data_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
@@ -153,6 +154,22 @@ def _empty_external(view: View, copy: Volume) -> Iterator[ProblemView]:
             why="that node had no volume of this name",
             next=f"correct the name; if another node has it, {elsewhere}; or keep the new one: {_confirmation(view, copy)}",
         )
+
+
+def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
+    """Yield a warning for each service whose `when_lost: restore` can't act, because only an admin restores a host folder."""
+    names = {one.service for one in users_of(view, copy, pinned=True)} if is_folder(copy.name) else ()
+    for service in filter(None, map(view.service_named, sorted(names))):
+        if service.settings.when_lost is WhenLost.RESTORE:
+            yield ProblemView(
+                level=KNOW,
+                kind="warning",
+                subject=service.name,
+                stack=service.stack,
+                what=f"{service.name} would wait for {copy.hostname} despite `when_lost: restore`",
+                why=f"its {describe_data(copy)} is never restored automatically",
+                next="use a named volume in its place, or set `x-stackd.volumes.host_folders: synced` if every node has it",
+            )
 
 
 def _confirmation(view: View, copy: Volume) -> str:

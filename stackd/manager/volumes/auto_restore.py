@@ -52,14 +52,14 @@ class LostVolumeGroup(NamedTuple):
 def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
     """Yield the volumes to restore automatically because their node was removed, or they or their node have been gone for
     LOST_AFTER, grouped by the services that use them. A group qualifies only if all its services opt in and all its volumes
-    have a backup.
+    have a backup. Anonymous volumes are left behind.
     """
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
-        if not _is_lost(view, copy, now) or copy.key in seen or not copy.holders:
+        if not _is_lost(view, copy, now) or copy.key in seen or not copy.holders or copy.target:
             continue
         copies, services = volume_group(view, copy)
-        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now)], services)
+        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now) and not one.target], services)
         seen.update(one.key for one in found.copies)
         wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
         if wants and all(_is_restorable(view, one) for one in found.copies):

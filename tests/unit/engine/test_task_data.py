@@ -10,12 +10,13 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.reported_data import assumed_data
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.node_features import SPEC_FEATURES
+from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.data_warnings import data_warnings, planned_data_warnings
 from stackd.manager.views.placement import verdicts_on
-from stackd.manager.volumes.auto_restore import choose_restore_node
+from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
 from stackd.spec.stack import Lifecycle, Mount, MountType, Placement, Resources, ServiceMode, UpdateOrder, WhenLost
 from stackd.spec.stack.service import HostFolders
 from tests.support.builders.engine import QUICK, ToyCluster, settings
@@ -255,3 +256,17 @@ def test_data_is_neither_moved_nor_restored_to_a_node_without_room_for_all_its_u
     refusal = cluster.submit(MoveVolumes(names=("shop_data",), node="node1", to="node2", principal=SYSTEM))
     assert "insufficient resources on host2" in refusal.message
     assert [choose_restore_node(cluster.view, some, "node2") for some in (users, users[:1])] == [None, "node2"]
+
+
+@pytest.mark.parametrize(("mount", "is_restored"), [(ANONYMOUS, True), (FOLDER, False)])
+def test_an_automatic_restore_leaves_an_anonymous_volume_behind_but_not_a_folder(mount, is_restored):
+    cluster = DataCluster(2)
+    cluster.run(a_database("v1", NAMED, replace(mount, target="/more"), **COMPOSE), settings(when_lost=WhenLost.RESTORE))
+    cluster.settle()
+    cluster.put(replace(cluster.view.copies_of("shop_data")[0], backup=VolumeBackup(target="nas", at=1, snapshot="a")))
+    (other,) = {"node1", "node2"} - {cluster.lose_home()}
+    assert all(copy.holders for copy in cluster.view.volumes.values())
+    assert any(find_lost_volumes(cluster.view, cluster.now + DAY)) is is_restored
+    assert any("despite `when_lost" in one for one in cluster.warnings()) is not is_restored
+    cluster.submit(ReleaseVolume(name="shop_data", to=other, principal=SYSTEM))
+    assert cluster.nodes_in_use() == [other] * is_restored
