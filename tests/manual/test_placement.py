@@ -12,7 +12,9 @@ def test_a_compose_stack_stays_together_and_a_drain_names_the_data_that_it_leave
         user.write("shop/html/index.html", "uploaded")
         mounts = {"db": f"{folder}:/data", "web": "./html:/html:ro"}
         services = {name: {"image": "app:1", "volumes": [mount]} for name, mount in mounts.items()}
-        user.write("shop/compose.yaml", {"x-stackd": {"dialect": "compose"}, "services": services})
+        user.write(
+            "shop/compose.yaml", {"x-stackd": {"dialect": "compose", "volumes": {"when_lost": "empty"}}, "services": services}
+        )
         user.type("stackd apply -f shop; rm -r shop/html")
         (node,) = {task.node for task in user.manager.running_tasks()}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import socket
 import time
 import urllib.error
@@ -11,13 +12,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from msgspec import structs
 
 from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
+from stackd.agent.executor.lifecycle import kept_volume
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
-from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
+from stackd.spec.stack import FileRef, Healthcheck, Lifecycle, Mount, MountType, Port, PublishMode, Resources
 from tests.support.builders.docker import SERVING, a_context, shell, wait_for_signal_handler
 from tests.support.hosts.node import free_port
 
@@ -536,3 +539,24 @@ def test_paused_container_stops_writing_to_its_volume_until_it_is_resumed(bench:
             await executor.volumes.remove_volume("paused_data")
 
     run(scenario)
+
+
+def test_a_task_knows_its_kept_volumes_including_those_of_its_image(bench: DockerHarness, run: Run) -> None:
+    context, docker = a_context(shell("true"), mounts=(Mount(type=MountType.VOLUME, target="/own"),)), bench.dockerd.docker
+    base = docker("create", context.spec.container.image, "true").strip()
+    docker("commit", "--change", "VOLUME /declared/", base, "with-volume")
+    docker("rm", base)
+    container = structs.replace(context.spec.container, image="with-volume")
+    context = dataclasses.replace(context, spec=structs.replace(context.spec, container=container, lifecycle=Lifecycle.COMPOSE))
+
+    async def scenario() -> None:
+        async with bench.task(context) as task:
+            await task.prepare()
+            assert await task.volume_targets() == ("/declared", "/own")
+            await task.remove()
+
+    try:
+        run(scenario)
+    finally:
+        docker("volume", "rm", "--force", *(kept_volume(context, target) for target in ("/declared", "/own")))
+        docker("image", "rm", "with-volume")
