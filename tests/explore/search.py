@@ -16,6 +16,7 @@ from tests.explore.data import cluster_file  # noqa: F401  # it registers operat
 from tests.explore.data.migrations import MigratedWorld
 from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
 from tests.explore.data.world import DataWorld
+from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.rare_operations import RARE_OPERATIONS
@@ -54,7 +55,7 @@ def violation_for(error):
 def simulation(shape, seed, trace=None, *, checks=CHECKS, checks_invariants=False):
     """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
     kind = MigratedWorld if shape.migrates_rows else DataWorld if shape.has_rows else SimulatedWorld
-    world = kind(shape, seed, checks_invariants=checks_invariants)
+    world = (MemberWorld if shape.members else kind)(shape, seed, checks_invariants=checks_invariants)
     run = Run(shape, world, checks, trace)
     world.listener = run.notify
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
@@ -154,6 +155,7 @@ class _Walk:
 
     def _possible(self):
         allowed = DATA_OPERATIONS | NEIGHBOURS if self._run.shape.has_rows else OPERATIONS
+        allowed = MEMBER_OPERATIONS if self._run.shape.members else allowed
         names = (name for name in self._search.operations if name in allowed)
         return [name for name in names if OPERATIONS[name].is_possible(self._run)]
 

@@ -94,6 +94,8 @@ class Shape:
     is_usual: bool = False
     """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
     has_line: bool = False
+    members: str = ""
+    """The form of a replicated database: `slots` or `group`."""
     on_docker: bool = False
     reverts: bool = False
     gate: str = ""
@@ -117,6 +119,8 @@ class Shape:
         stack = {"services": self.services(release, program)}
         if self.has_database or self.has_data:
             stack["volumes"] = {"data": {}}
+        if self.members:
+            stack = _as_members(stack["services"]["web"], self.members)
         if self.dialect != "swarm":
             stack["x-stackd"] = {"dialect": self.dialect}
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
@@ -193,6 +197,16 @@ class Shape:
         if self.has_neighbour:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
+
+
+def _as_members(web, form):
+    """Return a stack in which each replica of `web` has the volume data-NUMBER."""
+    if form == "slots":
+        return {"services": {"web": web}, "volumes": {"data": {"name": "data-{{.Task.Slot}}"}}}
+    numbers = range(1, web["deploy"]["replicas"] + 1)
+    web |= {"deploy": web["deploy"] | {"replicas": 1}, "x-stackd": {"update": web["x-stackd"]["update"] | {"group": "db"}}}
+    services = {f"web-{one}".removesuffix("-1"): web | {"volumes": [f"data-{one}:/srv"]} for one in numbers}
+    return {"services": services, "volumes": {f"data-{one}": {"name": f"data-{one}"} for one in numbers}}
 
 
 def _restarted(service):
@@ -285,6 +299,8 @@ SHAPES = {
         Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
         *_generate(),
         *_usual(),
+        Shape("members", members="slots", has_volume=True),
+        Shape("group", members="group", has_volume=True),
     )
 }
 

@@ -327,9 +327,12 @@ class SimulatedWorld:
         never_serves = is_broken or build.kind in ("crash", "unreachable")
         healthy_at = math.inf if never_serves else max(container.healthy_at, container.listens_at)
         process = Process(container.slot.partition("_")[0], role, build, self._hosts.index(host), healthy_at)
-        process.slot, process.secret = container.slot, b"".join(container.secrets).decode()
+        process.slot, process.secret = self.slot_of(container), b"".join(container.secrets).decode()
         self._processes[container.task_id] = process
         self.listener("started", process)
+
+    def slot_of(self, container):
+        return container.slot
 
     def _on_exit(self, _host, container):
         process = self._processes[container.task_id]

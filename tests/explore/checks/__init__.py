@@ -8,6 +8,7 @@ from tests.explore.checks.corrections import Corrections
 from tests.explore.checks.data import Data
 from tests.explore.checks.gates import Gates, Previews
 from tests.explore.checks.migrations import Migrations
+from tests.explore.checks.quorum import Quorum
 from tests.explore.checks.rebuilds import Rebuilds
 from tests.explore.checks.requests import Requests
 from tests.explore.checks.restores import Restores
@@ -15,5 +16,19 @@ from tests.explore.checks.results import Results
 from tests.explore.checks.rollbacks import Rollbacks
 from tests.explore.checks.stops import Stops
 
-CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews, Stops, Requests, Rebuilds, Restores, Data)
+CHECKS = (
+    Results,
+    Availability,
+    Corrections,
+    Rollbacks,
+    Migrations,
+    Gates,
+    Previews,
+    Stops,
+    Requests,
+    Quorum,
+    Rebuilds,
+    Restores,
+    Data,
+)
 """`Restores` comes before `Data`, which accepts the rows that a database starts on."""

@@ -44,6 +44,8 @@ class Corrections(Check):
             self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
+        if self.exempt(self.shape.members and self.run.awaits_data(), "A release of members waits for a missing one"):
+            return
         release, self._due = self._due, None
         if release and release.is_good:
             await self._check_effect(release)

@@ -30,6 +30,9 @@ class Results(Check):
         self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
 
     def _may_wait(self):
+        lacks_member = self.shape.members and len(self.run.serving()) < self.shape.replicas
+        if self.exempt(lacks_member and self.run.has_done("move-member"), "A move gives up after 15 minutes"):
+            return True
         return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
 
     async def settled(self):
