@@ -115,7 +115,7 @@ def test_validate_interpolates_environment_variables(stackd: CliRunner, files: P
     assert stackd("validate", "-f", "shop.yaml").code == 0
 
 
-@pytest.mark.parametrize("example", ["agent", "broken-update", "hello", "web", "worker"])
+@pytest.mark.parametrize("example", ["agent", "broken-update", "hello", "patroni", "web", "worker"])
 def test_example_stacks_are_valid(stackd: CliRunner, example: str) -> None:
     folder = Path(__file__).parents[5] / "examples" / "stacks" / example
     ended = stackd("validate", "-f", str(folder))

@@ -1,0 +1,5 @@
+FROM debian:12-slim
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends etcd-client etcd-server patroni postgresql-15 python3-etcd wget \
+ && rm -rf /var/lib/apt/lists/* /var/lib/postgresql/15
+ENV PATH=$PATH:/usr/lib/postgresql/15/bin
