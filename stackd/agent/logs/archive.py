@@ -1,6 +1,7 @@
 """The logs of this node's removed tasks.
 
     STACK@SERVICE/SLOT.TASK.TIME.FORMAT/log[.N]     TIME is that of the first line; the directory's mtime is that of the removal
+    STACK@SERVICE/SLOT.TASK.TIME.FORMAT/crashed     exists if the task ended although it should have gone on
     incoming/TASK/                                  a log that is being added
 
 Files are hard-linked where possible, so adding a log costs the same whatever its size. The names are the only index: nothing is
@@ -49,6 +50,7 @@ PRUNED_SHARE = 0.9
 """The share of the size limit that pruning leaves in use, so that not every added log causes another pass."""
 
 _ENTRY = re.compile(rf"(\d+)\.([^.]+)\.(\d+)\.({'|'.join(LogFormat)})")
+_CRASHED = "crashed"
 _EVERYTHING = LineMatcher(LogFilter())
 
 
@@ -96,7 +98,7 @@ class LogArchive:
                 log.exception("failed to delete old logs")
             await wait_event(self._due, min(max(retention.age_ns / 20, SECOND) if retention.age_ns else HOUR, HOUR) / SECOND)
 
-    async def add(self, assignment: Assignment, controller: Controller) -> None:
+    async def add(self, assignment: Assignment, controller: Controller, has_crashed: bool = False) -> None:
         """Keep the log of a task that is about to be removed. A log that can't be kept doesn't prevent the removal, so this
         raises only TaskFault with Retry.LATER, if the Docker Engine is unavailable.
         """
@@ -106,7 +108,9 @@ class LogArchive:
         incoming = self._directory / "incoming" / quote(assignment.id, safe="")
         try:
             files = await controller.log_files() or await _copy_from_executor(controller, incoming / "copy")
-            size = await asyncio.to_thread(self._store, log_task(assignment), files, incoming, retention.max_bytes // 2)
+            size = await asyncio.to_thread(
+                self._store, log_task(assignment), files, incoming, retention.max_bytes // 2, has_crashed
+            )
         except Exception as error:
             shutil.rmtree(incoming, ignore_errors=True)
             if isinstance(error, TaskFault) and error.retry is Retry.LATER:
@@ -149,7 +153,7 @@ class LogArchive:
                 if (incoming / name).stat().st_mtime_ns < now - HOUR:  # left by a crash
                     shutil.rmtree(incoming / name)
 
-    def _store(self, task: LogTask, files: LogFiles, incoming: Path, max_bytes: int) -> int:
+    def _store(self, task: LogTask, files: LogFiles, incoming: Path, max_bytes: int, has_crashed: bool) -> int:
         """Put the newest `max_bytes` of a log in the archive, and return the space that it takes."""
         staged = LogFiles(incoming / "staged" / "log", files.format)
         folder = self._directory / f"{quote(task.stack, safe='')}@{quote(task.service, safe='')}"
@@ -158,6 +162,8 @@ class LogArchive:
             first = next(chain.from_iterable(scan(staged, _EVERYTHING)), None)
             if first is None:
                 return 0
+            if has_crashed:
+                staged.path.with_name(_CRASHED).touch()
             entry = folder / f"{task.slot}.{task.id}.{first.at}.{files.format}"
             size = _measure(staged.path.parent).size
             with self._moving:
@@ -218,7 +224,7 @@ def _make_parent(path: Path) -> None:
 def _measure(directory: Path) -> StoredLog:
     with os.scandir(directory) as files:
         size = sum(file.stat().st_size for file in files)
-    return StoredLog(directory.stat().st_mtime_ns, max(size, MIN_LOG_BYTES), directory)
+    return StoredLog(directory.stat().st_mtime_ns, max(size, MIN_LOG_BYTES), directory, (directory / _CRASHED).exists())
 
 
 def _names_in(directory: Path) -> list[str]:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import heapq
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
+
+CRASH_LOGS_KEPT = 20
+"""Number of a service's latest crashes whose logs compete for space with those of other services."""
 
 
 class StoredLog(NamedTuple):
@@ -15,23 +18,30 @@ class StoredLog(NamedTuple):
     removed_at: int
     size: int
     directory: Path
+    has_crashed: bool = False
 
 
 def logs_to_delete(logs: Iterable[StoredLog], *, removed_before: int, max_bytes: int) -> list[StoredLog]:
     """Return the logs that have expired, and those that must go for the rest to fit in `max_bytes`.
 
-    Space is taken from the service that uses the most, oldest log first, so a service that logs a lot doesn't evict the logs of
-    the others.
+    Space is taken first from crash loops, and then from the service that uses the most, oldest log first. So a service that
+    crashes or logs a lot doesn't evict the logs of the others.
     """
-    doomed = []
+    ordered = sorted(logs)
+    doomed = [log for log in ordered if log.removed_at < removed_before]
+    recent = ordered[len(doomed) :]
+    total = sum(log.size for log in recent)
+    later_crashes = Counter(log.directory.parent for log in recent if log.has_crashed)
     by_service: defaultdict[Path, deque[StoredLog]] = defaultdict(deque)
-    for log in sorted(logs):
-        if log.removed_at < removed_before:
+    for log in recent:
+        service = log.directory.parent
+        later_crashes[service] -= log.has_crashed
+        if total > max_bytes and log.has_crashed and later_crashes[service] >= CRASH_LOGS_KEPT:
             doomed.append(log)
+            total -= log.size
         else:
-            by_service[log.directory.parent].append(log)
+            by_service[service].append(log)
     largest = sorted((-sum(log.size for log in own), service) for service, own in by_service.items())
-    total = -sum(size for size, _ in largest)
     while total > max_bytes:
         negative_size, service = largest[0]
         oldest = by_service[service].popleft()

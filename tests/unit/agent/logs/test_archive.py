@@ -135,3 +135,13 @@ def test_unexpected_error_in_pruning_does_not_stop_the_agent_or_later_pruning(ar
 
     monkeypatch.setattr(archive, "prune", prune)
     asyncio.run(story())
+
+
+def test_crash_loop_makes_room_from_its_own_logs_although_another_service_has_more(archive):
+    for number in range(60):
+        add(archive, LoggedTask(f"good{number}", lines=[(1, "a")], service="shop_db"))
+    for number in range(50):
+        task = LoggedTask(f"bad{number:02}", lines=[(1, "a")])
+        asyncio.run(archive.add(task.assignment, task, has_crashed=True))
+    archive.prune(LogRetention(max_bytes=100 * MIN_LOG_BYTES))
+    assert set(kept(archive)) == {*(f"good{number}" for number in range(60)), *(f"bad{number}" for number in range(20, 50))}
