@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 
+NODE_CREDENTIALS = "config.json"
+"""The `subject` of a denied pull for which the node's Docker configuration or its credential helper has failed."""
+
 
 class RejectedLoginError(StackdError):
     """A registry has rejected the credentials themselves, and not only their access to one repository."""

@@ -23,7 +23,7 @@ from stackd.images.endpoints import DAEMON_CONFIG, Endpoint, is_loopback
 from stackd.images.logins import RegistryLogin
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.reference import ImageReference
-from stackd.images.rejected_login import RejectedLoginError
+from stackd.images.rejected_login import NODE_CREDENTIALS, RejectedLoginError
 from stackd.util.http import Redirects, opener, origin_of, retry_after_seconds
 
 DENIED = "image.registry.denied"
@@ -191,7 +191,8 @@ class RegistrySession:
         hint = f"run `stackd registry login {name}` to store a login in the cluster"
         if credentials.error:  # a cluster login would hide the repaired helper, and may expire
             hint = "repair the credential helper or the Docker config.json of the user who runs stackd"
-        return StackdError(DENIED, f"pull access to {name}/{self._reference.repository} denied {who}{lookup_error}", hint=hint)
+        message = f"pull access to {name}/{self._reference.repository} denied {who}{lookup_error}"
+        return StackdError(DENIED, message, hint=hint, subject=NODE_CREDENTIALS if credentials.error else "")
 
 
 def _token_request(realm: str, params: dict[str, str], credentials: RegistryCredentials) -> urllib.request.Request:

@@ -16,7 +16,8 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import Clock
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState, is_terminal, is_valid_transition
+from stackd.engine.state.task_state import TaskState, fault_state, is_terminal, is_valid_transition
+from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.spec.stack import TaskSpec
 
 log = logging.getLogger(__name__)
@@ -44,6 +45,11 @@ class TaskProgress:
     @property
     def status(self) -> TaskStatus:
         return self._task.status
+
+    @property
+    def has_crashed(self) -> bool:
+        """Return True if the task has failed, or has exited although it is no job."""
+        return self.status.has_failed or (self.status.state is TaskState.COMPLETE and not self.is_job)
 
     def set_assignment(self, assignment: Assignment) -> None:
         self.is_job = self.is_job or assignment.desired is TaskState.COMPLETE
@@ -82,14 +88,19 @@ class TaskProgress:
         is_interrupted: bool = False,
     ) -> None:
         """Advance the task to a later state."""
-        if not is_valid_transition(self.status.state, state):
-            raise AssertionError(
-                f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
-            )
         status = self._next_status(state, message, exit_code, handle)
-        self._save_and_report(
-            msgspec.structs.replace(status, error=error, last_lines=last_lines, is_interrupted=is_interrupted)
-        )
+        self._advance(msgspec.structs.replace(status, error=error, last_lines=last_lines, is_interrupted=is_interrupted))
+
+    def fail(self, fault: TaskFault) -> None:
+        """Mark the task as rejected or failed after a permanent error."""
+        status = self._next_status(fault_state(self.status.state), self.status.message, self.status.exit_code, None)
+        error = f"{fault.message} ({fault.hint})" if fault.hint else fault.message
+        self._advance(msgspec.structs.replace(status, error=error, has_broken_credentials=fault.subject == NODE_CREDENTIALS))
+
+    def _advance(self, status: TaskStatus) -> None:
+        if not is_valid_transition(before := self.status.state, status.state):
+            raise AssertionError(f"invalid transition of task {self.assignment.id} from {before.word} to {status.state.word}")
+        self._save_and_report(status)
 
     def forget(self) -> None:
         """Delete the task's saved state. Raises OSError."""

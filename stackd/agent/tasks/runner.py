@@ -24,7 +24,7 @@ from stackd.agent.tasks.progress import TaskProgress
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState, fault_state, has_process, is_terminal
+from stackd.engine.state.task_state import TaskState, has_process, is_terminal
 from stackd.spec.stack import TaskSpec
 from stackd.util.retry import Backoff
 
@@ -258,10 +258,7 @@ class TaskRunner:
                 assert_never(unknown)
 
     async def _fail(self, fault: TaskFault) -> None:
-        """Mark the task as rejected or failed after a permanent error."""
-        before = self.status
-        error = f"{fault.message} ({fault.hint})" if fault.hint else fault.message
-        self._task.transition(fault_state(before.state), before.message, error=error, exit_code=before.exit_code)
+        self._task.fail(fault)
         log.info(
             "task operation failed, not retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
         )

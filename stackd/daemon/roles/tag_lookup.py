@@ -21,6 +21,7 @@ from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
 from stackd.images.reference import parse_reference
+from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.manager.deploy.image_tags import REGISTRY_TIMEOUT_SECONDS
 from stackd.manager.images.registry_logins import login_for
 from stackd.util.threads import run_detached
@@ -56,7 +57,12 @@ class RegistryTagLookup:
             return TagLookup(image=image, digest=await self._registry_digest(image))
         except StackdError as error:
             log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
-            return TagLookup(image=image, code=error.code, message=truncate_middle(error.message, MAX_MESSAGE_LENGTH))
+            return TagLookup(
+                image=image,
+                code=error.code,
+                message=truncate_middle(error.message, MAX_MESSAGE_LENGTH),
+                has_broken_credentials=error.subject == NODE_CREDENTIALS,
+            )
 
     async def _registry_digest(self, image: str) -> str:
         return await _query_registry(image, login_for(self._view(), image, self._open_blob))

@@ -128,6 +128,8 @@ class TaskStatus(Record, tag="task-status"):
     """The ports on which a STARTING task must still listen, once it has waited for a few seconds."""
     mismatched_volumes: Annotated[tuple[str, ...], since(8)] = ()
     """The volumes that its node already had with other `driver_opts`."""
+    has_broken_credentials: Annotated[bool, since(8)] = False
+    """True if the task was rejected because a registry denied its pull after the node's credential helper had failed."""
 
     @property
     def has_failed(self) -> bool:

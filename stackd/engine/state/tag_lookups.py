@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
+from stackd.base.levels import since
 from stackd.base.records import Record
 
 TAG_LOOKUPS_LEVEL = 7
@@ -22,6 +23,8 @@ class TagLookup(Record):
     is_local: bool = False
     code: str = ""
     message: str = ""
+    has_broken_credentials: Annotated[bool, since(8)] = False
+    """True if the registry denied the lookup after the manager's credential helper had failed."""
 
     @property
     def is_missing(self) -> bool:

@@ -167,7 +167,10 @@ class TagResolver:
         """Remember the lookups of a deployment, so that `stackd status` shows those that have failed."""
         self._latest |= {one.image: one.digest for one in lookups if one.digest}
         cluster, failed = self._get_view().cluster, self._failed()
-        news = tuple(one for one in lookups if one.code != failed.get(one.image, ""))
+        broken = {one.image for one in cluster.failed_lookups if one.has_broken_credentials} if cluster is not None else set()
+        news = tuple(
+            one for one in lookups if (one.code, one.has_broken_credentials) != (failed.get(one.image, ""), one.image in broken)
+        )
         if news and self._submit is not None and cluster is not None and cluster.feature_level >= TAG_LOOKUPS_LEVEL:
             try:
                 await self._submit(ReportTagLookups(lookups=news))

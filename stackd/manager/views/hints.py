@@ -30,10 +30,7 @@ def _advice(pattern: str, text: str) -> Advice:
     return Advice(re.compile(pattern, re.IGNORECASE), text)
 
 
-BROKEN_CREDENTIALS = _advice(
-    r"(denied|unauthorized|no basic auth).*\(no credentials for ",
-    "repair the credential helper or the Docker config.json of the daemon's user on {node}",
-)
+REPAIR_CREDENTIALS = "repair the credential helper or the Docker config.json of the daemon's user on {node}"
 
 RAISE_MEMORY_LIMIT = "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use"
 
@@ -62,7 +59,6 @@ ADVICE = (
         r"out of memory|memory limit",
         RAISE_MEMORY_LIMIT,
     ),
-    BROKEN_CREDENTIALS,
     _advice(
         r"may (not )?pull |pulling it is not allowed|pull access to \S+ denied|no basic auth credentials|unauthorized: ",
         "run `stackd registry login HOST` to give the cluster a login for the registry",

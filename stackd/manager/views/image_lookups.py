@@ -10,7 +10,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
-from stackd.manager.views.hints import BROKEN_CREDENTIALS, advice_on
+from stackd.manager.views.hints import REPAIR_CREDENTIALS
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.spec.stack import TaskSpec
 
@@ -65,8 +65,8 @@ def _problems(view: View, lookups: Iterable[TagLookup]) -> Iterator[ProblemView]
 def _hint(lookup: TagLookup) -> str:
     if lookup.is_missing:
         return "correct the tag, or push the image before deploying"
-    if advice_on(lookup.message) is BROKEN_CREDENTIALS:
-        return BROKEN_CREDENTIALS.text.format(node="each manager")
+    if lookup.has_broken_credentials:
+        return REPAIR_CREDENTIALS.format(node="each manager")
     if lookup.is_denied:
         return f"check the image's name, or run `stackd registry login {registry_of(lookup.image)} -u USER`"
     return "check that the managers can reach the registry; `stackd status` then shows whether the tag has moved"

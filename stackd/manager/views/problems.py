@@ -43,6 +43,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.canaries import canary_problem
 from stackd.manager.views.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.hints import (
+    REPAIR_CREDENTIALS,
     advice_on,
     advice_on_entry_port,
     advice_on_node,
@@ -278,6 +279,8 @@ def _last_event(view: View, kind: str, subject: str) -> Instant:
 
 def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
     logs = f"run `stackd service logs {service.name}` to see the log"
+    if trouble.task is not None and view.status_of(trouble.task.id).has_broken_credentials:
+        return REPAIR_CREDENTIALS.format(node=node_name(view, trouble.task.node_id))
     advice = (
         advice_on_entry_port(view, trouble.task, trouble.why) or advice_on(trouble.why)
         if trouble.kind in (ConditionKind.FAILING, ConditionKind.GIVEN_UP, ConditionKind.UNDERWAY)

@@ -19,8 +19,8 @@ from stackd.images import registry as registry_client
 from stackd.images.logins import RegistryLogin, RegistryLogins
 from stackd.images.model import Image, Platform
 from stackd.images.rate_limit import RateLimitError
+from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.images.store import ImageStore
-from stackd.manager.views.hints import advice_on
 from tests.support.images.archives import tar_of
 from tests.support.pki.certificates import Authority
 from tests.support.servers.registry import FakeRegistry
@@ -175,8 +175,8 @@ def test_denied_pull_shows_the_error_of_the_credential_helper(store, tmp_path, m
     with with_test_image(FakeRegistry("ann:s3cret")).serving() as address, pytest.raises(StackdError) as caught:
         pull(store, f"{address}/shop/web:1", tmp_path)
     assert caught.value.message.endswith(reason)
-    for hint in (caught.value.hint, advice_on(caught.value.message).text):
-        assert ("credential helper" if "failed" in reason else "registry login") in hint
+    assert ("credential helper" if "failed" in reason else "registry login") in caught.value.hint
+    assert (caught.value.subject == NODE_CREDENTIALS) == ("failed" in reason)
 
 
 def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -54,7 +54,7 @@ class ProcessImages:
         except ValueError as error:
             raise TaskFault("agent.process.unsupported", str(error)) from error
         except StackdError as error:
-            raise TaskFault(error.code, error.message, hint=error.hint, retry=error.retry) from error
+            raise TaskFault(error.code, error.message, hint=error.hint, retry=error.retry, subject=error.subject) from error
         if image is None:
             text = f"this node has no image {container.image}, and pulling it is not allowed"
             raise TaskFault("agent.process.image", text, hint="run `stackd image load` on the node to import the image")

@@ -34,8 +34,9 @@ from stackd.agent.executor.docker.engine.host_network import (
     start_gate_obstacle,
 )
 from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
-from stackd.agent.executor.docker.engine.pull_errors import transient_pull_error
+from stackd.agent.executor.docker.engine.pull_errors import DENIED, transient_pull_error
 from stackd.base.errors import Retry, StackdError, TaskFault
+from stackd.images.rejected_login import NODE_CREDENTIALS
 
 T = TypeVar("T")
 
@@ -313,7 +314,10 @@ def pull_image(client: DockerApiClient, image: str, platform: str, given: Mappin
     except DockerApiError as api_error:
         if transient := transient_pull_error(image, api_error.message, has_login=bool(credentials)):
             raise transient from api_error
-        raise DockerApiError(api_error.status, f"{api_error.message}{error_suffix}") from api_error
+        message = f"{api_error.message}{error_suffix}"
+        if error_suffix and DENIED.search(api_error.message):
+            raise TaskFault("agent.docker.image", message, subject=NODE_CREDENTIALS) from api_error
+        raise DockerApiError(api_error.status, message) from api_error
 
 
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")

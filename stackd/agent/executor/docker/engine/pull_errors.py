@@ -13,6 +13,7 @@ from stackd.images.rate_limit import RateLimitError
 from stackd.images.rejected_login import RejectedLoginError
 
 DISK_FULL = re.compile(r"no space left on device|disk quota exceeded")
+DENIED = re.compile(r"denied|unauthorized|no basic auth", re.IGNORECASE)
 _RATE_LIMITED = re.compile(r"toomanyrequests|429 Too Many Requests")
 _UNAVAILABLE = re.compile(
     r"(status|code|HTTP|:) 5\d\d\b|service unavailable|connection (refused|reset|timed out)|no route to host"

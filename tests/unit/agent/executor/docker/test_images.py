@@ -19,6 +19,7 @@ from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Platform
+from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.spec.stack import ContainerSpec
 from tests.support.builders.docker import a_context
 from tests.support.fakes.docker_engine import FakeEngine, fake_engine
@@ -142,6 +143,7 @@ def test_broken_docker_credentials_only_fail_pulls_that_need_authentication(
     assert caught.value.code == "agent.docker.image"
     assert "no credentials for registry.example.org: " in caught.value.message
     assert cause in caught.value.message
+    assert caught.value.subject == NODE_CREDENTIALS
 
 
 @pytest.mark.parametrize(
