@@ -1,5 +1,6 @@
 """cgroup v2, AppArmor and the init program in containers that stackd runs itself. Docker's containers are the reference."""
 
+import json
 from dataclasses import dataclass
 
 import pytest
@@ -123,3 +124,18 @@ def test_apparmor_profile_is_loaded_again_after_the_host_has_dropped_it(lab, own
     lab.deploy("later", {"web": service_on(own.guest, port=8034)})
     assert eventually(lambda: run_in_task(own.guest.address, 8034, PROFILE)) == own.profile
     lab.remove("later")
+
+
+def test_daemon_without_root_gives_tasks_cgroups_where_systemd_delegates(manager):
+    report = "cat /sys/fs/cgroup$$(cut -d: -f3 /proc/self/cgroup)/pids.max /proc/self/oom_score_adj >/tmp/own/seen; sleep 999"
+    stack = {"services": {"app": {"image": "none", "command": ["sh", "-c", report], "x-stackd": {"executor": "process"}}}}
+    manager.run(
+        "install -d -o nobody /tmp/own /tmp/own/stacks; cat >/tmp/own/stacks/own.yaml", stdin=json.dumps(stack).encode()
+    )
+    unit = "--unit own --uid nobody -E HOME=/tmp/own -p Delegate=yes -p DelegateSubgroup=daemon"
+    manager.run(f"systemd-run {unit} stackd up /tmp/own/stacks --data-dir /tmp/own/data --executor process")
+    try:
+        eventually(lambda: manager.run("grep -x 300 /tmp/own/seen"))
+        assert int(manager.run("head -1 /tmp/own/seen")) >= 1024
+    finally:
+        manager.run("systemctl stop own; rm -r /tmp/own")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import resource
 import signal
 import socket
 import tarfile
@@ -38,6 +39,17 @@ def test_unprivileged_task_runs_as_a_plain_process_in_its_own_directory(tmp_path
         assert output.split() == [str(os.getuid()), str(tmp_path / "tasks" / context.id / "home"), "NoNewPrivs:", "1"]
         await bench.controllers[0].remove()
         assert not list((tmp_path / "tasks").iterdir())
+
+    drive(tmp_path, script)
+
+
+def test_unprivileged_task_is_killed_before_the_daemon_and_leaves_it_room_to_fork(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        _, output = await bench.ended(sh("cat /proc/self/oom_score_adj; awk '/processes/ { print $3 }' /proc/self/limits"))
+        score, processes = map(int, output.split())
+        assert score > int(Path("/proc/self/oom_score_adj").read_text())
+        own, _ = resource.getrlimit(resource.RLIMIT_NPROC)
+        assert own == resource.RLIM_INFINITY or processes < own
 
     drive(tmp_path, script)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -14,6 +15,7 @@ from stackd.agent.offline.mode import OfflineMode, OfflineSettings
 from stackd.agent.offline.saved_state import SavedState, load_state, save_state
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
+from stackd.base.time import SECOND
 from stackd.engine.state.restart_rules import has_movable_data
 from stackd.engine.state.task_state import TaskState
 from stackd.ingress.desired_state import NO_INGRESS, HostCertificate, IngressRoute, NodeIngress
@@ -126,3 +128,9 @@ def test_port_loses_its_dead_hosts_unless_it_has_no_other() -> None:
     ports = tuple(MeshPort(protocol="tcp", number=80, service="web", shares=one) for one in ((dead, live), (dead,)))
     mesh = without_hosts(NodeMeshPorts(here="", hosts=(), complete=True, entrances=ports), frozenset({"dead"}))
     assert [one.shares for one in mesh.entrances] == [(live,), (dead,)]
+
+
+def test_restarts_back_off_without_a_leader_too(offline) -> None:
+    starts, _ = offline(spec=replace(CRASHING, restart=RestartPolicy()), max_restart_delay_ns=40 * SECOND)
+    pauses = [later - earlier - 2 for earlier, later in pairwise(starts[1:6])]
+    assert pauses == pytest.approx([10, 20, 40, 40], abs=2)
