@@ -20,7 +20,7 @@ from stackd.agent.executor.network.dynamic_ports import IsFree, Listener, choose
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
 from stackd.agent.tasks.next_action import Surroundings, missing_inputs
-from stackd.agent.tasks.operations import TaskHooks, do_nothing
+from stackd.agent.tasks.operations import TaskHooks
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
@@ -68,7 +68,7 @@ class TaskSet:
         group: asyncio.TaskGroup,
         is_free: IsFree = is_port_free,
         files: MountedFiles | None = None,
-        archive_log: Callable[[Assignment, Controller], Awaitable[None]] | None = None,
+        archive_log: Callable[[Assignment, Controller, bool], Awaitable[None]] | None = None,
     ) -> None:
         self._archive_log = archive_log
         self._node_id = node_id
@@ -367,11 +367,16 @@ class TaskSet:
             has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
             is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
         )
+
+        async def archive_log() -> None:
+            if self._archive_log is not None:
+                await self._archive_log(stored.assignment, controller, progress.has_crashed)
+
         hooks = TaskHooks(
             check_volumes=partial(check_data, progress, self.inventory),
             find_data=partial(find_data, progress, controller, self._executor.volumes),
             fetch_files=partial(self._files.fetch, stored.spec, self._executor.volumes),
-            archive_log=partial(self._archive_log, stored.assignment, controller) if self._archive_log else do_nothing,
+            archive_log=archive_log,
         )
         return TaskRunner(progress, controller, context, node, hooks)
 
