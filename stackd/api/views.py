@@ -817,6 +817,8 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
     - `canary`: set if the update begins with a canary.
     - `is_job`: its tasks run to completion, so it has no downtime.
+    - `ready`: where new tasks without a health check must listen.
+    - `requests`: what happens to the requests of its routes while its tasks are replaced.
     """
 
     name: str
@@ -840,6 +842,8 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     canary: str = ""
     next_runs: tuple[str, ...] = ()
     is_job: bool = False
+    ready: str = ""
+    requests: str = ""
 
 
 class ViolationView(View, frozen=True, kw_only=True):

@@ -9,8 +9,9 @@ from stackd.spec.cluster_file.keys import CLUSTER_FILE
 
 
 def rollout_notes(service: ServicePlanView) -> list[str]:
-    """Return the lines about a moved tag, the order of the rollout and its canary."""
+    """Return the lines about a moved tag, the order of the rollout, its canary, and what clients will notice."""
     notes = {"note": service.moved_tag, "order": service.waits, "canary": service.canary}
+    notes |= {"ready": service.ready, "requests": service.requests}
     return [f"{label:<11}{text}" for label, text in notes.items() if text]
 
 
@@ -25,7 +26,8 @@ def task_effect(service: ServicePlanView) -> str:
     }
     parts = ", ".join(f"{number} {word}" for word, number in numbers.items() if number > 0)
     lowest = f"never below {service.lowest_running} of {service.wanted} running"
-    low = f"; {lowest if service.lowest_running else 'downtime: for a while no task runs'}" if service.replaced else ""
+    gap = f"{'' if service.requests else 'downtime: '}for a while no task runs"
+    low = f"; {lowest if service.lowest_running else gap}" if service.replaced else ""
     return f"tasks: {parts}{low}" if parts else ""
 
 

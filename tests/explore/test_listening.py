@@ -5,9 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
+from stackd.posting.plan_facts import rollout_notes
 from tests.explore.operations import NO_TIMEOUT, deploy_files
 from tests.explore.search import simulation
-from tests.explore.shapes import SHAPES, STACK, Build
+from tests.explore.shapes import SHAPES, SOURCE, STACK, Build
 
 
 def with_route_to(run, build, port):
@@ -30,3 +32,36 @@ def test_a_wrong_port_is_shown_within_seconds_and_a_corrected_route_ends_the_wai
         assert "it listens on 0.0.0.0:3000, but not on 0.0.0.0:8000" in wrong.output
         assert corrected.exit_code == 0
         assert [(one.build, port) for one, port in run.world.backends().values()] == [(moved, 3000)]
+
+
+READY = "once it listens on 0.0.0.0:8001; otherwise the release fails after 25 s"
+
+
+def planned(run, advance):
+    commit = run.world.push(run.shape.files(run.release._replace(build=Build(1, port=8001)), run.world.program))
+    (service,) = advance(run.world.call(PLAN_SOURCE, PlanSourceRequest(source=SOURCE, commit=commit))).services
+    return service
+
+
+@pytest.mark.parametrize(
+    ("shape", "ready", "requests", "survives_crash"),
+    [
+        ("usual", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
+        ("usual.defaults.volume", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
+        ("usual.defaults", READY, "go to ready tasks throughout", True),
+        ("start-first", "", "go to ready tasks throughout", True),
+    ],
+)
+def test_a_plan_foretells_the_outcome_and_its_conditions(shape, ready, requests, survives_crash):
+    with simulation(SHAPES[shape], seed=1) as (run, advance):
+        service = planned(run, advance)
+    assert (service.ready, not service.if_crashes) == (ready, survives_crash)
+    assert f"requests   {requests}; open connections get 1 s (drain_time) before the stop signal" in rollout_notes(service)
+
+
+def test_a_plan_promises_nothing_of_older_nodes(monkeypatch):
+    monkeypatch.setattr("stackd.manager.deploy.plan_requests.LEVEL_8_SPECS", "a feature that no node has")
+    with simulation(SHAPES["usual"], seed=1) as (run, advance):
+        service = planned(run, advance)
+    assert service.ready.startswith("as soon as it runs, because")
+    assert service.requests.startswith("fail while no task runs, because")

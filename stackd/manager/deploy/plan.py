@@ -36,6 +36,7 @@ from stackd.manager.deploy.plan_changes import (
     without_file_contents,
 )
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
+from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
 from stackd.manager.views.host_groups import placement_warnings
@@ -226,6 +227,8 @@ def _service_plan(
     counts = Counter(moment.action for moment in seen)
     named = new or old
     assert named is not None
+    lowest = _lowest(before, result, named)
+    successors = [one.task for one in seen if one.action == RUNNING] if counts[STOPPED] and new and not new.iteration else []
     return ServicePlanView(
         name=named.name,
         stack=named.stack,
@@ -235,7 +238,7 @@ def _service_plan(
         replaced=min(counts[RUNNING], counts[STOPPED]),
         created=counts[RUNNING],
         removed=counts[STOPPED],
-        lowest_running=_lowest(before, result, named),
+        lowest_running=lowest,
         wanted=views.desired_task_count(result.view, new) if new else 0,
         duration_seconds=round(max((result.settled_after.get(service, 0) for service in services), default=0) / SECOND, 1),
         placement=_placement(result.view, new.id) if new else {},
@@ -245,6 +248,8 @@ def _service_plan(
         on_node_files=_on_node_files(result.view, new) if new else (),
         is_job=named.settings.mode in JOB_MODES,
         canary=describe_planned_canary(result.view, named, [one.task for one in seen if one.action == CREATED]),
+        ready=describe_readiness(result.view, named, successors),
+        requests=describe_requests(result.view, named, successors, has_gap=not lowest),
     )
 
 

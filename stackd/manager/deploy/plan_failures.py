@@ -69,7 +69,9 @@ def _remedy(view: View, service: Service, spec: TaskSpec) -> str:
     needed += ["`max_failure_ratio: 0`"] if update.max_failure_ratio else []
     restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore the tasks"
     if persistent_volumes(spec) or writable_folders(spec) or kept_volumes(view, service, spec):
-        return restore  # with start-first, two tasks would write to the data
+        return (
+            f"{restore}, on data that the new version may have changed"  # with start-first, two tasks would write to the data
+        )
     missing = ["`order: start-first`"] if update.order is not UpdateOrder.START_FIRST else []
     missing += ["a healthcheck"] if not has_health_check(spec) else []
     return f"{restore}, and {' with '.join(missing)} would keep them running" if missing else restore

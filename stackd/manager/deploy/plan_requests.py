@@ -1,0 +1,61 @@
+"""Foretells what a release means for a service's clients: the promise and the conditions of guarantee 11. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stackd.base.time import SECOND
+from stackd.engine.orchestrate.served_ports import awaited_ports
+from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.listening import IMAGE_PORT, format_ports
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.routes import (
+    WAIT_SECONDS,
+    WAITING_IN_ALL,
+    WAITING_PER_ROUTE,
+    has_ingress_node,
+    ingress_ports,
+    routes_of,
+)
+from stackd.engine.state.view import View
+
+
+def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
+    """Say where the `started` tasks of a forecast must listen, or return "" if that doesn't decide whether they are ready."""
+    if not (ports := _awaited(view, service, started)):
+        return ""
+    if older := _older_node(view, [task.node_id for task in started]):
+        return f"as soon as it runs, because {older} has an older stackd"
+    places = filter(None, (format_ports(sorted(ports - {IMAGE_PORT})), "its image's port" if IMAGE_PORT in ports else ""))
+    seconds = service.settings.update.progress_deadline_ns / SECOND
+    return f"once it listens on {' and '.join(places)}" + (
+        f"; otherwise the release fails after {seconds:g} s" if seconds else ""
+    )
+
+
+def describe_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
+    """Say what happens to a service's routes while the `started` tasks replace others, with a gap between them or without."""
+    if not started or not has_ingress_node(view) or all(route.redirect for route in routes_of(view, service)):
+        return ""
+    drain = spec_of(view, service.spec).drain_time_ns / SECOND
+    open_ones = f"open connections get {drain:g} s (drain_time) before the stop signal"
+    if has_gap and (older := _older_node(view, [node.id for node in view.ingress_nodes() if ingress_ports(node)])):
+        return f"fail while no task runs, because the entry node {older} has an older stackd"
+    is_watched = _awaited(view, service, started) and not _older_node(view, [task.node_id for task in started])
+    if not is_watched and not all(is_checked(view, task) for task in started):
+        return f"can fail until the new task listens; {open_ones}"
+    if has_gap:
+        return f"wait up to {WAIT_SECONDS} s ({WAITING_PER_ROUTE} for each route, {WAITING_IN_ALL} in all); {open_ones}"
+    return f"go to ready tasks throughout; {open_ones}"
+
+
+def _awaited(view: View, service: Service, started: Sequence[Task]) -> set[int]:
+    alike = {task.must_serve: task for task in started if not is_checked(view, task)}
+    return {port for task in alike.values() if (awaited := awaited_ports(view, service, task)) for port in awaited.ports}
+
+
+def _older_node(view: View, nodes: Sequence[str]) -> str:
+    found = (one.description for one in map(view.node_statuses.get, nodes) if one is not None)
+    return min((one.hostname for one in found if LEVEL_8_SPECS not in one.features), default="")
