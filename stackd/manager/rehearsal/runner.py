@@ -29,6 +29,7 @@ from stackd.manager.rehearsal.placement import data_nodes, original_copies, plac
 from stackd.manager.rehearsal.verdict import judge_copy
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.volumes.backups import VolumeBackups, is_transient, snapshot_label
+from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.drills import due_drills
 from stackd.manager.volumes.histories import recorded_snapshot
 from stackd.spec.stack import ServiceSpec
@@ -111,9 +112,11 @@ class RehearsalRunner:
     async def _last_backup(self, rehearsal: Rehearsal, copy: Volume, node_id: NodeId) -> SavedVolume:
         target = self._backups.target("", copy.backup)
         found = await self._backups.snapshots(target, snapshot_label(self._writer.view, copy), node_id)
-        last = recorded_snapshot(self._writer.view.volumes.get(copy.key) or copy, found) or recorded_snapshot(copy, found)
-        if last is None:
+        recorded = recorded_snapshot(self._writer.view.volumes.get(copy.key) or copy, found) or recorded_snapshot(copy, found)
+        choice = choose_snapshot(self._writer.view, Need(copy.name, copy, snapshot=recorded.id), found) if recorded else None
+        if choice is None:
             raise Refused("rehearsal.refused", f"the last backup of {copy.name} is not in {target.name}")
+        last = choice.snapshot
         if last.dump is not None and not rehearsal.settings.check:
             raise Refused("rehearsal.refused", f"the backup of {copy.name} is a dump, so a `check` job must load it")
         return SavedVolume(name=copy.name, lineage=last.lineage, target=target.name, snapshot=last.id, at=last.at)

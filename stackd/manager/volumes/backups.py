@@ -16,7 +16,7 @@ import msgspec
 from stackd.api.agent.volumes import BACKUP_FEATURE, AddPointer, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.pointers import is_pointer
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
+from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.volumes import task_using
@@ -148,11 +148,11 @@ class VolumeBackups:
         before: str = "",
         stops: bool = False,
         manual: bool = False,
-        is_checkpoint: bool = False,
+        occasion: str = "",
     ) -> AsyncGenerator[str | VolumeBackup]:
         """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored.
 
-        A `manual` snapshot is exempt from retention.
+        A `manual` snapshot is exempt from retention. `occasion` is the tag of any other that is not scheduled.
         """
         copy = self._view.volumes.get(copy.key) or copy
         check_undisputed(self._view, copy, "back up")
@@ -167,7 +167,7 @@ class VolumeBackups:
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
-            tags=(*tags, *([BEFORE_UPDATE_TAG] if is_checkpoint else ()), *snapshot_tags(self._view, copy)),
+            tags=(*tags, *filter(None, [occasion]), *snapshot_tags(self._view, copy)),
             access=folder_access(self._view, copy.name, copy.node_id),
         )
         try:
@@ -392,7 +392,8 @@ def _unpublished_copies(view: View, volume: str) -> dict[Volume, VolumeBackup]:
     history = data_history(view)
     backups = {one: one.backup for one in view.copies_of(volume) if one.holders and one.backup is not None}
     ready = {copy: one for copy, one in backups.items() if one.restored_as or one.at > history.restored_at}
-    return ready if ready and volume in history.unpublished and not is_trial(view, volume) else {}
+    is_due = volume in history.unpublished and volume not in history.borrowed
+    return ready if ready and is_due and not is_trial(view, volume) else {}
 
 
 def check_undisputed(view: View, copy: Volume, action: str) -> None:

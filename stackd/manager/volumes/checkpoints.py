@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from stackd.backup.snapshots import BEFORE_UPDATE_TAG
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
 from stackd.engine.admit.restore_inputs import ReportCheckpoint
@@ -83,7 +84,7 @@ class CheckpointTaker:
         target = self._backups.target(settings.to if settings else "", copy.backup)
         self._backups.operations(copy.node_id)  # a node that is reconnecting is no failed backup
         await self._surveyor.before_backup(copy, target)
-        steps = self._backups.back_up(copy, target, SYSTEM, stops=bool(settings and settings.stops), is_checkpoint=True)
+        steps = self._backups.back_up(copy, target, SYSTEM, stops=bool(settings and settings.stops), occasion=BEFORE_UPDATE_TAG)
         (made,) = [step async for step in steps if isinstance(step, VolumeBackup)]
         lineage = identity_of(copy).lineage
         return SavedVolume(name=copy.name, lineage=lineage, target=target.name, snapshot=made.snapshot, at=made.at)

@@ -51,7 +51,7 @@ class Choice(NamedTuple):
 
 def choose_snapshot(view: View, need: Need, listing: Sequence[Snapshot]) -> Choice | None:
     """Return the snapshot to restore, or None if the target has none. `listing` has the volume's restorable snapshots, newest
-    first, and its pointers. Raises Refused if the choice would be a guess, or needs somebody with more rights.
+    first, and its pointers. Raises Refused if the choice would be a guess, or needs a user with more rights.
     """
     snapshots = {one.id: one for one in listing if not is_pointer(one)}
     if need.snapshot:

@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 
 from stackd.api.agent.volumes import BackUp, BackupResult, VolumeReport
+from stackd.backup.snapshots import MOVE_TAG
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
@@ -112,7 +113,7 @@ class VolumeMover:
         source = copies[0].node_id
         if len(copies) > 1:  # pre-copy, or the service would be down during the second volume's first backup
             for copy in copies:
-                steps = self._backups.back_up(copy, target, principal)
+                steps = self._backups.back_up(copy, target, principal, occasion=MOVE_TAG)
                 async with aclosing(steps):
                     async for step in steps:
                         if isinstance(step, str):

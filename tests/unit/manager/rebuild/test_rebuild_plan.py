@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from random import Random
+
 from msgspec.structs import replace
 
 from stackd.api.rpc.method import Empty
 from stackd.engine.admit import inputs
-from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.persistent_volumes import kept_volume_name
+from stackd.engine.state.status import Holder, Volume, VolumeBackup
 from stackd.manager.deploy.sops_keys import seal_key
+from stackd.manager.rebuild.data import DataForecast
 from tests.support.builders.live_manager import NODE
 from tests.support.builders.managed_cluster import ADMIN, STAGING_KEY, play_managed, sealed
 from tests.support.builders.planned_source import app
@@ -105,5 +110,20 @@ def test_a_rebuild_that_waits_for_a_node_is_neither_busy_nor_failed():
         assert (await progress())[0]
         await cluster.run(inputs.UpdateNode, id=NODE, labels_removed=("disk",))
         assert await progress() == (False, True)
+
+    play_managed(story)
+
+
+def test_host_folders_and_anonymous_volumes_without_backups_are_missing():
+    async def story(cluster):
+        stack = app(more="volumes: ['/srv/db:/db', /cache]") + "x-stackd: {dialect: compose}"
+        await export_with(cluster, {"shop.yaml": stack})
+        service = cluster.view.service_named("shop_web")
+        mounts = {"/srv/db": "", kept_volume_name(service.id, service.name, 1, "/cache"): "/cache"}
+        live = Draft(cluster.view, cluster.view.now, Random(0))
+        for name, target in mounts.items():
+            live.put(Volume(name=name, node_id=NODE, target=target, since=1, holders=(Holder(service="shop_web", slot=1),)))
+        folder, anonymous = DataForecast(live, cluster.view, {}).results()
+        assert ("folders: [/srv/db]" in folder.fix, "named volume at /cache" in anonymous.fix) == (True, True)
 
     play_managed(story)

@@ -12,6 +12,7 @@ import pytest
 
 from stackd.api.agent.volumes import (
     BACKUP_FEATURE,
+    AddPointer,
     BackUp,
     BackupResult,
     ListSnapshots,
@@ -27,10 +28,12 @@ from stackd.api.control.backups import (
     MOVE_VOLUME,
     REMOVE_BACKUP_TARGET,
     RESTORE_VOLUME,
+    RESUME_BACKUPS,
     AddTargetRequest,
     BackupRequest,
     MoveRequest,
     RestoreRequest,
+    ResumeBackupsRequest,
     TargetRequest,
 )
 from stackd.api.control.service import RELEASE_VOLUME, VOLUMES, ReleaseVolumeRequest
@@ -42,13 +45,15 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import Duration, Instant
-from stackd.engine.admit.inputs import PutUser, RaiseLevel, RegisterNode, UpdateCluster
+from stackd.engine.admit.inputs import PutUser, RaiseLevel, RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.store import Store
 from stackd.engine.state.user_limits import StackLimit
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values import SYSTEM, Availability, Principal, PrincipalKind, UserRole
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.engine import a_node
@@ -344,5 +349,32 @@ def test_backup_command_and_restore_are_audited_even_if_the_client_disconnects(m
             await asyncio.wait_for(anext(manager.calls.stream(method, asked, ANN)), 1)
         found = [(one.principal, one.subject, one.message) for one in audit_events_after(manager.view, seq)]
         assert found == [(ANN.principal, "shop_data", message)]
+
+    beside(story)
+
+
+def test_restore_is_refused_on_a_node_that_cannot_run_the_service() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        west = msgspec.structs.replace(manager.view.node_statuses.get("node1").description, hostname="west")
+        await manager.submit(RegisterNode(id=NodeId("node2"), description=west, node=a_node(2)))
+        await manager.submit(UpdateNode(id=NodeId("node2"), availability=Availability.DRAIN, principal=SYSTEM))
+        with pytest.raises(Refused, match="cannot restore shop_data on west: the node does not accept tasks"):
+            await anext(manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data", to="west"), ANN))
+
+    beside(story)
+
+
+def test_another_clusters_snapshot_gets_a_pointer_only_on_resume_and_a_failure_is_a_warning() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        known = manager.view.node_statuses.get("node1").description
+        upgraded = msgspec.structs.replace(known, features=(*known.features, LEVEL_8_SPECS))
+        await manager.submit(msgspec.structs.replace(manager.registration(), description=upgraded))
+        async for _ in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN):
+            pass
+        assert not any(isinstance(one, AddPointer) for one in node.asked)
+        for node.failure, warnings in (("read-only", ["read-only"]), ("", [])):
+            await manager.calls.call(RESUME_BACKUPS, ResumeBackupsRequest(volume="shop_data"), ANN)
+            assert [one.why for one in backup_problems(manager.view, manager.view.now)] == warnings
+        assert "snapshot:bbbb" in node.asked[-1].tags
 
     beside(story)

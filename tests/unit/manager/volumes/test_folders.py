@@ -1,0 +1,55 @@
+"""Which host folders are backed up, who may restore them, and which tasks must hold still."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.backups import RESTORE_VOLUME, RestoreRequest
+from stackd.base.errors import Refused
+from stackd.engine.state.backup_folders import backup_folders, reaches_folder
+from stackd.engine.state.values import UserRole
+from stackd.gitops.reader import StackReader
+from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
+from tests.support.builders.live_manager import ANN
+from tests.support.builders.planned_source import text_tree
+from tests.unit.manager.volumes.test_backup_handlers import beside
+
+
+def mounting(source, read_only=False):
+    mount = Mount(type=MountType.BIND, source=source, target="/data", read_only=read_only)
+    return TaskSpec(container=ContainerSpec(image="a:1", mounts=(mount,)))
+
+
+@pytest.mark.parametrize(("entry", "paths"), [("/data", ("/srv/db",)), ("/srv/db", ("/srv/db",)), ("/srv", ()), ("/etc", ())])
+def test_only_a_writable_mount_of_the_service_is_backed_up(entry, paths):
+    settings = BackupSettings(schedule="@daily", folders=(entry,))
+    assert (backup_folders(mounting("/srv/db/"), settings), backup_folders(mounting("/srv/db", True), settings)) == (paths, ())
+
+
+@pytest.mark.parametrize(
+    ("mount", "entry", "why"),
+    [
+        ("/srv/db:/data", "/etc", "not a writable bind mount"),
+        ("/srv/db:/data:ro", "/data", "not a writable bind mount"),
+        ("./db:/data", "./db", "relative path"),
+        ("/srv/a@b:/data", "/data", "template or @"),
+    ],
+)
+def test_a_file_that_names_another_folder_is_refused(mount, entry, why):
+    backup = f"backup: {{schedule: '@daily', folders: [{entry}]}}"
+    text = f"services: {{db: {{image: a, volumes: ['{mount}'], x-stackd: {{{backup}}}}}}}"
+    problems = StackReader({}).read(text_tree({"shop.yaml": text}), "ops").snapshot("one").problems
+    assert [why in one.message for one in problems if one.code == "spec.backup.folder"] == [True]
+
+
+def test_tasks_that_mount_a_part_of_a_folder_or_write_around_it_are_held():
+    mounts = [("/srv/db/logs", True), ("/srv", False), ("/srv", True), ("/srv/db2", False)]
+    assert [reaches_folder(mounting(*one), "/srv/db") for one in mounts] == [True, True, False, False]
+
+
+@pytest.mark.parametrize(("role", "why"), [(UserRole.DEPLOYER, "only admins"), (UserRole.ADMIN, "no backup settings name it")])
+def test_a_restore_needs_an_admin_and_a_service_that_names_the_folder(role, why):
+    async def story(manager, node):
+        with pytest.raises(Refused, match=why):
+            await anext(manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="/srv/db"), replace(ANN, role=role)))
+
+    beside(story)
