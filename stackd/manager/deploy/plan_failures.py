@@ -16,6 +16,7 @@ from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, w
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.routes import routes_of
@@ -65,7 +66,8 @@ def crash_outcomes(before: Store, inputs: Sequence[Input], after: View, abandone
 def _remedy(view: View, service: Service, spec: TaskSpec) -> str:
     """Name the settings under `deploy.update_config` that would keep a service's tasks running if its release crashed."""
     update = service.settings.update
-    needed = ["`failure_action: rollback`"] if update.failure_action is not FailureAction.ROLLBACK else []
+    rolls_back = update.failure_action is FailureAction.ROLLBACK and not failure_action_yields(view, service)
+    needed = [] if rolls_back else ["`failure_action: rollback`"]
     needed += ["`max_failure_ratio: 0`"] if update.max_failure_ratio else []
     restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore the tasks"
     if persistent_volumes(spec) or writable_folders(spec) or kept_volumes(view, service, spec):
