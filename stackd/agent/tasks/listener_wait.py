@@ -8,6 +8,7 @@ from stackd.agent.executor.base import Controller, TaskHandle
 from stackd.agent.executor.network.listeners import LISTEN_SECONDS
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
+from stackd.base.time import SECOND
 from stackd.engine.state.listening import IMAGE_PORT, reachable_ports
 
 RESTART_SECONDS = 60.0
@@ -38,6 +39,7 @@ class ListenerWait:
             ports = {handle.image_port if port == IMAGE_PORT else port for port in awaited.ports} - {IMAGE_PORT}
             self._opened |= ports & reachable_ports(sockets)
             if ports <= self._opened or (awaited.is_restart and waited >= RESTART_SECONDS):
+                await asyncio.sleep(awaited.loading_ns / SECOND)
                 break
             if sockets is not None:
                 readable_at = self._now()

@@ -13,7 +13,8 @@ from functools import cache, partial
 from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId
-from stackd.engine.slots.readiness import is_proven
+from stackd.base.time import Duration
+from stackd.engine.slots.readiness import is_proven, loading_time
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_running
 from stackd.engine.state.dirty import slot_key
@@ -90,6 +91,7 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
         ports=tuple(sorted(ports)),
         is_restart=not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task),
         is_alone=bool(view.status_of(task.id).missing_ports) and not view.ledger.running.count(service.id),
+        loading_ns=loading_time(view, service, task) if routers_of(view, service) else Duration(0),
     )
 
 

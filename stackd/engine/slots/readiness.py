@@ -13,7 +13,7 @@ from stackd.engine.slots.health_checks import has_health_check, is_checked
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, spec_of
+from stackd.engine.slots.slots import Slot, is_live, spec_of
 from stackd.engine.state.dirty import stability_wakeup_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -23,6 +23,9 @@ from stackd.engine.state.view import View
 
 EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
 """Time within which a broken program usually exits, for example on a missing file or a bad setting."""
+
+LOADING_TIME = Duration(3 * SECOND)
+"""Time within which a server that listens first, such as gunicorn, usually fails to load a broken application."""
 
 EXTRA_MONITOR_MAX = Duration(MINUTE)
 """Most that a replica's failures add to its monitor period."""
@@ -48,6 +51,14 @@ def monitor_end(view: View, service: Service, start: Instant) -> Instant:
 
 def early_failure_end(view: View, service: Service, start: Instant) -> Instant:
     return min(after(start, EARLY_FAILURE_WINDOW), monitor_end(view, service, start))
+
+
+def loading_time(view: View, service: Service, task: Task) -> Duration:
+    """Return how long a task must have listened before it is ready. Only an unproven one beside its predecessor has to wait."""
+    old = view.tasks.get(task.replaces)
+    if old is None or not (is_live(old) and is_ready(view, old)) or is_proven(view, service, task):
+        return Duration(0)
+    return Duration(min(LOADING_TIME, monitor_end(view, service, Instant(0))))
 
 
 def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from stackd.base.records import Record
+from stackd.base.time import Duration
 from stackd.engine.state.status import ListeningSocket
 
 IMAGE_PORT = 0
@@ -18,11 +19,13 @@ class AwaitedPorts(Record):
 
     - `is_restart`: no release and no other task depends on the result, so the wait has a limit.
     - `is_alone`: its service has no running task, so a part of the ports is better than none.
+    - `loading_ns`: the time for which it must then stay up.
     """
 
     ports: tuple[int, ...]
     is_restart: bool = False
     is_alone: bool = False
+    loading_ns: Duration = Duration(0)
 
 
 def is_loopback(socket: ListeningSocket) -> bool:

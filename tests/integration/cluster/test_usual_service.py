@@ -17,11 +17,13 @@ from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.images import applications
+from tests.support.images.archives import entry, layer
 
 pytestmark = [pytest.mark.needs("root", "net", "haproxy", "applications"), pytest.mark.timeout(900)]
 
 SECONDS = 300.0
 FAILED, ROLLED_BACK = 5, 6
+BROKEN = layer(entry("app/broken.py", b"import time; time.sleep(1); raise KeyError('no-such-option')", mode=0o644))
 NODE_OF = {"process": "node2", "docker": "node3"}
 
 
@@ -47,14 +49,14 @@ def three_nodes():
         private_dockerd(namespace=network.hosts[2].namespace, hostname="node3", firewall=True) as engine,
         cluster_of(3, engines=[None, None, engine], network=network) as cluster,
     ):
-        prepare(cluster, ("node1", "node3"), applications.gunicorn_image(), applications.gitea_image())
+        prepare(cluster, ("node1", "node3"), applications.gunicorn_image("app:1", BROKEN), applications.gitea_image())
         yield cluster
 
 
 class Site:
     """A stack with one service on `node`, and its clients. They use the first and the last node as entries in turn."""
 
-    port = 0
+    port, crashing_argument = 0, ""
 
     def __init__(self, cluster, node, *, has_line):
         self.name = f"{type(self).__name__.lower()}-{node}-{'new' if has_line else 'old'}"
@@ -66,12 +68,12 @@ class Site:
 
     def visit(self):
         """Send the application's usual request, and return its status code or error."""
-        return self.request("/")[0]
+        return self.request("/", {"order": 1})[0]
 
     def release(self, kind="good", deadline="30s"):
         """Apply a release of this kind, check the exit code, and return the output. `deadline` only ends a wait sooner."""
         web = self.service(next(self._releases), "127.0.0.1" if kind == "unreachable" else "0.0.0.0")
-        web["command"] += ["--no-such-option"] * (kind == "crash")
+        web["command"][-1] = self.crashing_argument if kind == "crash" else web["command"][-1]
         web["deploy"] = {"placement": {"constraints": [f"node.hostname == {self._node}"]}}
         web["x-stackd"] = {"route": {"host": f"{self.name}.test", "port": self.port, "tls": "off"}}
         web["x-stackd"] |= {"update": {"progress_deadline": deadline}} if kind == "unreachable" else {}
@@ -132,7 +134,9 @@ class Site:
 
 
 class Gunicorn(Site):
-    port = 8000
+    """It listens before it loads the application, so a crashing release accepts connections that it never answers."""
+
+    port, crashing_argument = 8000, "broken"
 
     def service(self, number, address):
         command = ["gunicorn", "--bind", f"{address}:{self.port}", "app"]
@@ -142,7 +146,7 @@ class Gunicorn(Site):
 class Gitea(Site):
     """Each visit adds a label to an organization, so the database counts the requests that were delivered."""
 
-    port = 3000
+    port, crashing_argument = 3000, "--no-such-option"
     _PROGRAM, _LABELS = ("gitea", "--config", "/data/app.ini"), "/api/v1/orgs/team/labels"
 
     def service(self, number, address):

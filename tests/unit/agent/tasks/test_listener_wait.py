@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.agent.tasks.listener_wait import RESTART_SECONDS
+from stackd.base.time import SECOND
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
@@ -82,12 +83,19 @@ CHECKED = TaskSpec(container=ContainerSpec(image="img:v1", healthcheck=Healthche
     ("awaited", "options", "seconds", "state"),
     [
         pytest.param(WEB, {"sockets": (), "exits_after": 1, "exit_code": 1}, 2, TaskState.FAILED, id="crash"),
+        pytest.param(
+            replace(WEB, loading_ns=3 * SECOND),
+            {"sockets": on(80), "exits_after": 2, "exit_code": 1},
+            3,
+            TaskState.FAILED,
+            id="crash while loading",
+        ),
         pytest.param(WEB, {"sockets": None}, 7, TaskState.RUNNING, id="unknown sockets"),
         pytest.param(WEB, {"sockets": (), "spec": CHECKED}, 1, TaskState.RUNNING, id="health check"),
         pytest.param(replace(WEB, is_restart=True), {"sockets": ()}, RESTART_SECONDS + 2, TaskState.RUNNING, id="restart"),
     ],
 )
-def test_the_wait_ends_without_a_listener(awaited, options, seconds, state):
+def test_other_ends_of_the_wait(awaited, options, seconds, state):
     async def main(host):
         async with starting(host, awaited, **options) as bench:
             await asyncio.sleep(seconds)
