@@ -137,12 +137,13 @@ class VolumeBackupRunner:
             on_progress = _progress_callback(report, "reading the volume")
             first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
             begun = time.monotonic()
-            async with self._tasks.lock_for_move(order.volume):
+            async with self._tasks.lock_volume(order.volume):
                 report("waiting for the volume's tasks to stop", stops=True)
                 await self._tasks.wait_unused(order.volume)
                 with restic.urgently():
                     second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
-                yield _result(second, first.added_bytes, time.monotonic() - begun)
+                async with self._tasks.lock_for_move(order.volume):  # without the result, no manager can have moved it
+                    yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     @asynccontextmanager
     async def _opened(self, order: BackUp) -> AsyncIterator[Path]:
