@@ -52,7 +52,7 @@ def member_operation(name, when=lambda run: True):
     return operation(name, lambda run: run.shape.members and when(run))
 
 
-async def _add_target(run):
+async def add_target(run):
     await run.world.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x")))
 
 
@@ -63,7 +63,7 @@ async def restart(run):
 
 @member_operation("back-up-members")
 async def back_up_all_at_once(run):
-    await _add_target(run)
+    await add_target(run)
     for one in run.serving():
         await run.stackd("volume", "backup", f"data-{one.slot[-1]}", "--stop")
 
@@ -71,7 +71,7 @@ async def back_up_all_at_once(run):
 @member_operation("move-member", lambda run: any(one.node for one in run.serving()))
 async def move(run):
     member = max(run.serving(), key=lambda one: one.node)
-    await _add_target(run)
+    await add_target(run)
     run.world.may_move.add(member.slot)
     await run.stackd("volume", "move", f"data-{member.slot[-1]}", "--to", "host-1", "--detach")
 

@@ -22,6 +22,7 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.data_inputs import ReportUpkeep
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.data_history import (
     data_history,
     is_new,
@@ -33,7 +34,8 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.data_operations import ReturningVolume
 from stackd.engine.state.node_features import LEVEL_8_SPECS
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
@@ -171,6 +173,7 @@ class VolumeBackups:
             access=folder_access(self._view, copy.name, copy.node_id),
         )
         try:
+            check_users_known(self._view, copy, "back up")
             made: BackupResult | None = None
             reports = self.operations(copy.node_id).run(self.unseal(target), operation)
             async with aclosing(MemberHold(self._view, self._command, copy, is_backup=True)) as hold, aclosing(reports):
@@ -250,6 +253,7 @@ class VolumeBackups:
         view, snapshot = self._view, choice.snapshot
         adopters = (identity_of(copy).lineage for copy in view.copies_of(name) if own_snapshots(view, copy, [snapshot]))
         lineage = snapshot.lineage or next(adopters, "")
+        check_users_known(view, copy_on(view, beside or name, node_id), "restore")
         is_in_place = bool(beside or copy_on(view, name, node_id).holders)
         for copy in () if is_in_place else replaced_copies(view, name, node_id, lineage):
             if task_using(view, copy) is not None:
@@ -401,6 +405,16 @@ def check_undisputed(view: View, copy: Volume, action: str) -> None:
     if copy.holders and (disputed := find_dispute(view, copy.name, copy.node_id)) is not None:
         hint = "run `stackd status` for the commands that choose the data to keep"
         raise Refused("volume.disputed", f"cannot {action} {copy.name}: {describe_dispute(disputed)}", hint=hint)
+
+
+def check_users_known(view: View, copy: Volume, action: str) -> None:
+    """Raise Refused if a node couldn't hold the task on a copy, because it is too old to connect it with a slot template."""
+    status, task = view.node_statuses.get(copy.node_id), task_using(view, copy)
+    if status is None or LEVEL_8_SPECS in status.description.features or task is None:
+        return
+    if copy.name in {*task_volumes(view, task)}.difference(persistent_volumes(spec_of(view, task.spec))):
+        message = f"cannot {action} {copy.name}: {copy.hostname} runs an older stackd"
+        raise Refused("volume.template", message, hint="upgrade that node")
 
 
 def names_for_replaced_data(view: View, volume: str, snapshot: str) -> Iterator[str]:

@@ -31,7 +31,7 @@ from stackd.engine.state.volume_copies import (
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
-from stackd.manager.volumes.backups import VolumeBackups, check_undisputed, snapshot_label
+from stackd.manager.volumes.backups import VolumeBackups, check_undisputed, check_users_known, snapshot_label
 from stackd.manager.volumes.histories import snapshot_tags
 from stackd.manager.volumes.member_holds import MemberHold
 
@@ -62,6 +62,7 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
     """
     for one in copies:
         check_undisputed(view, one, "move")
+        check_users_known(view, one, "move")
     copy = copies[0]
     where, node = node_name(view, to), view.nodes.get(to)
     taken = [one.name for one in copies if (other := view.volumes.get(f"{one.name}@{to}")) is not None and other.holders]
@@ -100,7 +101,8 @@ class VolumeMover:
         """Move volumes to the node `to` by backing them up to `target` and restoring them there, yielding progress messages.
         Raises StackdError, in which case the volumes stay on their old node.
         """
-        async with aclosing(MemberHold(view, self._command, copies[0], is_backup=False)) as hold:
+        most_shared = max(copies, key=lambda copy: len(copy.holders))
+        async with aclosing(MemberHold(view, self._command, most_shared, is_backup=False)) as hold:
             async for reason in hold.wait():
                 yield reason
             async with aclosing(self._move(view, copies, target, to, principal, hold)) as steps:

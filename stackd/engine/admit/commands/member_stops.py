@@ -45,8 +45,11 @@ def hold_copy(draft: Draft, dirty: Dirty, given: HoldCopy) -> Applied:
     if (copy := draft.volumes.get(f"{given.name}@{given.node}")) is None:
         return Applied(changed=False)
     for members in members_on(draft, given.node) if given.is_held else ():
-        tasks = [task for one in members.all if copy in one.copies for task in one.serving]
-        awaited = awaited_members(members, tasks)
+        users = [one for one in members.all if copy in one.copies and one.serving]
+        if len(users) > members.parallelism and not given.is_backup:
+            message = f"cannot move {copy.name}: the members {', '.join(one.name for one in users)} would stop at once"
+            raise Refusal("volume.in_use", message, describe_override(draft, users[0].service, len(users) - 1))
+        awaited = awaited_members(members, (task for one in users for task in one.serving))
         if any(not given.is_backup or _is_returning(draft, one) for one in awaited):
             hint = describe_override(draft, awaited[0].service, len(awaited))
             raise Refusal(MEMBER_MISSING, describe_wait(names_of(awaited)), hint)
