@@ -12,6 +12,7 @@ from stackd.engine.slots.members import Member, describe_override, describe_wait
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.groups import group_name, peers_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PAUSED, NextVersion, RolloutState
 from stackd.engine.state.view import View
 
@@ -33,10 +34,10 @@ def find_group_wait(view: View, service: Service) -> GroupWait | None:
     if (stop := next(_stopped_peers(view, version, peers), None)) is not None:
         return stop
     members = members_of(view, service)
-    down = [one for one in members.all if not one.serving]
+    down = [one for one in members.missing if not one.serving or any(task.failures for task in one.serving)]
     updating = {one.name: rollout for one in peers if (rollout := active_rollout(view, one)) and not one.stop}
     if own := [one for one in down if one.service.id == service.id]:
-        is_restarting = all(_is_only_restarting(one, version) for one in own)
+        is_restarting = all(_is_only_restarting(view, one, version) for one in own)
         ahead = {name for name, rollout in updating.items() if is_restarting and not rollout.awaited}
     else:
         ahead = {*updating, *(one.service.name for one in down if one.service.next is not None)}
@@ -59,9 +60,14 @@ def _stopped_peers(view: View, version: NextVersion, peers: list[Service]) -> It
             yield GroupWait(f"waits for `stackd service resume {peer.name}`")
 
 
-def _is_only_restarting(member: Member, version: NextVersion) -> bool:
+def _is_only_restarting(view: View, member: Member, version: NextVersion) -> bool:
     """Return True if a member has lost its task once since a release was submitted, which therefore isn't its fix."""
-    return bool(member.tasks) and all(task.created_at > version.at and task.failures <= 1 for task in member.tasks)
+    for task in member.tasks:
+        status = view.status_of(task.id)
+        at, failures = (status.at, task.failures + 1) if is_terminal(status.state) else (task.created_at, task.failures)
+        if at <= version.at or failures > 1 or task.spec == version.spec:
+            return False
+    return bool(member.tasks)
 
 
 def peers_awaiting(view: View, service: Service) -> list[Service]:

@@ -49,7 +49,8 @@ class Availability(Check):
     def exited(self, process):
         if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now():
             is_taken = process.exit_code == KILLED or process in self._evicted
-            if self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
+            is_copied = self.shape.members and self.exempt(self.run.has_done("back-up-members"), "is stopped for a backup")
+            if is_copied or self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
                 self._taken += 1
             else:
                 needed = self._replicas - self._allowance() - self._taken
