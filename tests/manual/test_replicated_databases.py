@@ -160,7 +160,8 @@ def release_without_a_host_and_replace_it(user, database):
 @pytest.mark.needs("postgres", "patroni")
 @pytest.mark.timeout(1800)
 @PAGE.followed("First start", "Release", "Patch day", "Replace a host")
-def test_etcd_keeps_its_quorum_and_postgres_its_rows(tmp_path):
+def test_etcd_keeps_its_quorum_and_postgres_its_rows(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.manual.reader.PATIENCE_SECONDS", 420)  # one release replaces six members in turn
     with reader_of(tmp_path, 4, managers=0) as user:
         user.manager.init()
         for node in user.cluster.nodes[1:3]:
@@ -179,7 +180,12 @@ def test_etcd_keeps_its_quorum_and_postgres_its_rows(tmp_path):
 @PAGE.followed("Numbered services")
 def test_numbered_services_are_spread_and_reach_each_other_before_they_are_healthy(tmp_path):
     def member(number):
-        check = {"test": ["CMD", "wget", "-qO-", "-T2", f"http://db-{number % 3 + 1}:8000"], "interval": "1s", "retries": 60}
+        check = {
+            "test": ["CMD", "wget", "-qO-", f"http://db-{number % 3 + 1}:8000"],
+            "interval": "1s",
+            "timeout": "5s",
+            "retries": 60,
+        }
         return {"image": "db:1", "healthcheck": check, "volumes": [f"data-{number}:/data"], **PAGE["Numbered services"].yaml}
 
     with reader_of(tmp_path, 3) as user:

@@ -40,6 +40,7 @@ from stackd.engine.slots.slots import (
 )
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
+from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
@@ -139,7 +140,7 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
     if service.is_triggered:
         return None  # no deployment waits for its runs, or fails with them
     if (condition := _dependency_condition(view, service)) is not None:
-        return condition
+        return _with_missing_member(view, service, scope, condition)
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
         if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
@@ -163,6 +164,12 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         )
     worst = worst or next(iter(conditions), None)
     return worst.resolve() if worst is not None else None
+
+
+def _with_missing_member(view: View, service: Service, scope: Scope, wait: ServiceCondition) -> ServiceCondition:
+    """Keep a queued update, which may wait for as long as a host is down, from hiding that a member is missing."""
+    own = _slot_conditions(view, service, scope) if wait.health == PROGRESSING and has_members(view, service) else ()
+    return next((one.resolve()._replace(wait=wait.message) for one in own if one.health == DEGRADED), wait)
 
 
 def _dependency_condition(view: View, service: Service) -> ServiceCondition | None:

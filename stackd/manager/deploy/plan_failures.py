@@ -15,8 +15,9 @@ from stackd.engine.admit.inputs import Input
 from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, working_tasks
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.health_checks import has_health_check
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.unless_data import failure_action_yields
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.routes import routes_of
@@ -114,12 +115,17 @@ def _services_on(view: View, node: NodeId) -> list[Service]:
     return sorted((row for row in rows if row and not row.iteration and not row.removing), key=lambda row: row.name)
 
 
-def _shortfall(before: View, service: Service, running: int, reason: str) -> ShortfallView | None:
+def _shortfall(before: View, service: Service, running: int, reason: str, *, is_settled: bool = False) -> ShortfallView | None:
     """Describe the tasks that a service lacks if only `running` tasks survive the loss of a node, or return None if it loses
-    none. A global service is expected to shrink with the cluster, as long as a task is left.
+    none. A global service is expected to shrink with the cluster, as long as a task is left. With `is_settled`, `running`
+    includes the tasks that are only starting now.
     """
     wanted = desired_task_count(before, service)
-    if running >= min(wanted, working_tasks(before, service.id)) or (running and service.settings.mode is ServiceMode.GLOBAL):
+    placed = {
+        slot_key(task) for task in before.each_task_of_service(service.id) if is_live(task) and not is_unplaceable(before, task)
+    }
+    expected = len(placed) if is_settled else working_tasks(before, service.id)
+    if running >= min(wanted, expected) or (running and service.settings.mode is ServiceMode.GLOBAL):
         return None
     return ShortfallView(service=service.name, running=running, wanted=wanted, reason=reason)
 
@@ -138,7 +144,7 @@ def _shortfalls_in(before: View, after: View, node: NodeId, *, drain: bool = Fal
         reason = service_health(after, after.services.get(service.id) or service).message or "no other node can run it"
         if service.settings.when_lost is WhenLost.RESTORE and not drain:
             reason += "; `when_lost: restore` then starts it elsewhere if its volumes have a backup"
-        found.append(_shortfall(before, service, working_tasks(after, service.id), reason))
+        found.append(_shortfall(before, service, working_tasks(after, service.id), reason, is_settled=True))
     return tuple(filter(None, found))
 
 

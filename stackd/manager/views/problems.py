@@ -146,7 +146,7 @@ def service_problem(
         stack=service.stack,
         since=rfc3339(_since(view, service, trouble)),
         what=_summary(service, trouble),
-        why=trouble.why,
+        why="; ".join(filter(None, (trouble.why, trouble.wait))),
         next=_next_step(view, service, trouble),
         revision=revision_label(view, service.revision),
         file=file,

@@ -13,6 +13,7 @@ from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import Availability
+from stackd.manager.deploy.plan_failures import crash_outcomes, node_loss
 from stackd.manager.views.members import drain_warnings, member_problems, member_warnings
 from stackd.spec.stack import (
     ContainerSpec,
@@ -261,3 +262,25 @@ def test_upgrade_gives_each_slot_its_own_record_and_moves_no_task():
     found = {copy.key: [one.slot for one in copy.holders] for copy in cluster.view.volumes.values() if copy.since}
     assert found == {"shop_web-1@node1": [1], "shop_web-2@node2": [2], "shop_web-3@node1": [3]}
     assert cluster.live() == tasks
+
+
+def test_forecast_of_a_drain_names_a_service_whose_other_member_is_still_starting():
+    db = Database("slots")
+    db.report(db.serving()[0], TaskState.FAILED)
+    assert [(one.service, one.running) for one in node_loss(db.store, "node2", drain=True).services] == [("shop_db", 2)]
+
+
+def test_forecast_of_a_crash_does_not_recommend_start_first():
+    db = Database("slots")
+    deployment = db.deployment(*db.definitions("v2"))
+    after = forecast(db.store.fork(), [deployment], db.now).view
+    assert "start-first" not in crash_outcomes(db.store, [deployment], after, lambda: False)["shop_db"]
+
+
+def test_queued_update_does_not_hide_a_lost_member():
+    db = Database("slots")
+    ((_, spec, wanted),) = db.definitions("v2")
+    needs = (Dependency(service="other", condition=DependencyCondition.HEALTHY),)
+    db.crash(3)
+    db.deploy(("db", spec, replace(wanted, depends_on=needs)), ("other", a_spec(), settings()))
+    assert "stackd volume release data-3" in db.health("shop_db").message

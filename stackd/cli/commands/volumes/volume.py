@@ -199,7 +199,7 @@ def _check_node_option(daemon: Daemon, node: str) -> None:
 
 
 def _print_step(invocation: Invocation, step: str) -> None:
-    if step and (invocation.live or step.startswith("waiting")):
+    if step and (invocation.live or step.startswith("waiting until")):
         click.echo(step, err=True)
 
 
