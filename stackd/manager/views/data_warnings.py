@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 
@@ -16,7 +15,7 @@ from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import is_gone, node_argument, reports_data
+from stackd.engine.state.volume_copies import copy_arguments, is_gone, node_argument, reports_data
 from stackd.engine.state.written_directories import SHARING_HINT, Directory, is_database_directory, written_directories
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import KNOW
@@ -143,7 +142,7 @@ def _empty_external(view: View, copy: Volume) -> Iterator[ProblemView]:
     users = filter(None, (view.service_named(one.service) for one in users_of(view, copy))) if copy.started_empty else ()
     stacks = [stack for one in users if (stack := view.stacks.get(one.stack)) is not None]
     if stacks and all(copy.name in stack.external_volumes for stack in stacks):
-        elsewhere = f"stop the service and run `stackd volume release {shlex.quote(copy.name)} --to NODE`"
+        elsewhere = f"stop the service and run `stackd volume release {copy_arguments(view, copy)} --to NODE`"
         yield ProblemView(
             level=KNOW,
             kind="warning",
@@ -173,4 +172,4 @@ def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
 
 
 def _confirmation(view: View, copy: Volume) -> str:
-    return f"`stackd volume release {shlex.quote(copy.name)} --to {node_argument(view, copy.node_id)}`"
+    return f"`stackd volume release {copy_arguments(view, copy)} --to {node_argument(view, copy.node_id)}`"
