@@ -515,6 +515,8 @@ class VolumeView(View, frozen=True, kw_only=True):
     used_by: tuple[str, ...]
     since: str | None
     backup: BackupView | None = None
+    pins_tasks: bool = True
+    """False if the replicas in `used_by` may start on another node without it."""
 
 
 class ConfigView(View, frozen=True, kw_only=True):

@@ -39,6 +39,7 @@ from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warning
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
+from stackd.manager.views.data_warnings import planned_data_warnings
 from stackd.manager.views.host_groups import placement_warnings
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
@@ -131,6 +132,7 @@ def make_plan(
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, after, {one.stack for one in changed.values()}),
             *member_warnings(before, after, list(changed)),
+            *planned_data_warnings(before, after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *losses,
         ),
         replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),

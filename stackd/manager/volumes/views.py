@@ -23,6 +23,7 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
         node_state=status.state if status is not None else "removed",
         state=_state(copy, is_used=bool(users)),
         used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in users),
+        pins_tasks=not users or bool(users_of(view, copy, pinned=True)),
         since=rfc3339(copy.since),
         backup=backup_view(copy, copy.backup) if copy.backup is not None else None,
     )

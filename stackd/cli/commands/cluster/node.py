@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -228,7 +229,9 @@ def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, 
             return  # an older manager, which moves every task
         raise
     held = (
-        (one.name, [slot for slot in one.used_by if _is_replicated_task(slot)]) for one in volumes if one.node_id == target.id
+        (one.name, [slot for slot in one.used_by if _is_replicated_task(slot)])
+        for one in volumes
+        if one.node_id == target.id and one.pins_tasks
     )
     stopping = {name: slots for name, slots in held if slots}
     if not stopping:
@@ -240,7 +243,10 @@ def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, 
     click.echo(f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:", err=True)
     for name, slots in stopping.items():
         which = f" --node {target.hostname}" * (sum(one.name == name and bool(one.used_by) for one in volumes) > 1)
-        click.echo(f"  {', '.join(slots)}: `stackd volume move {name}{which} --to {to}`", err=True)
+        arguments = f"{shlex.quote(name)}{which} --to {to}"
+        by_hand = f"once it has stopped, copy the folder and run `stackd volume release {arguments}`"
+        how = by_hand if name.startswith("/") else f"`stackd volume move {arguments}`"
+        click.echo(f"  {', '.join(slots)}: {how}", err=True)
     if invocation.interactive and not yes and not ask(invocation, "Drain the node now?"):
         raise Refused("node.drain.declined", "nothing was changed")
 
