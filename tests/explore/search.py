@@ -14,14 +14,14 @@ from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
 from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
 from tests.explore.data.migrations import MigratedWorld
-from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
+from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS, WITHOUT_BACKUPS
 from tests.explore.data.world import DataWorld
 from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.rare_operations import RARE_OPERATIONS
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
-from tests.explore.shapes import SHAPES, shape_named
+from tests.explore.shapes import NAMED, SHAPES, shape_named
 from tests.explore.simulated import SimulatedWorld
 
 LONGEST_DELAY_SECONDS = 16
@@ -156,6 +156,8 @@ class _Walk:
     def _possible(self):
         allowed = DATA_OPERATIONS | NEIGHBOURS if self._run.shape.has_rows else OPERATIONS
         allowed = MEMBER_OPERATIONS if self._run.shape.members else allowed
+        if self._run.shape.data_mount != NAMED:
+            allowed = WITHOUT_BACKUPS | NEIGHBOURS
         names = (name for name in self._search.operations if name in allowed)
         return [name for name in names if OPERATIONS[name].is_possible(self._run)]
 

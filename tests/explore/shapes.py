@@ -11,6 +11,9 @@ STACK, WEB, MIGRATION = "app", "app_web", "app_migrate"
 SOURCE, STAGING = "production", "staging"
 NEIGHBOUR = "blog"
 
+NAMED, FOLDER, ANONYMOUS = "data:/srv", "/srv/db:/srv", "/srv"
+"""The mounts of the three kinds of data."""
+
 DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
 WINDOW_PERIOD_MINUTES = 2
@@ -89,6 +92,7 @@ class Shape:
     has_schedule: bool = False
     has_staging: bool = False
     has_rows: bool = False
+    data_mount: str = NAMED
     migrates_rows: bool = False
     is_declared: bool = False
     is_usual: bool = False
@@ -141,11 +145,12 @@ class Shape:
         if self.has_route:
             web["x-stackd"]["route"] = {"host": "app.test", "port": build.port, "tls": "off"}
         if self.has_data:
-            web["volumes"] = ["data:/srv"]
+            web["volumes"] = [self.data_mount]
         if self.fills_node:
             web["deploy"]["resources"] = {"reservations": {"memory": "9G"}}
         if self.has_rows:
             web["deploy"]["placement"]["constraints"].append("node.labels.disk != true")
+        if self.has_rows and self.data_mount == NAMED:
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.is_declared:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}
@@ -279,6 +284,8 @@ def shape_named(name):
     return Shape(name, **dict(OPTIONS[word] for word in words))
 
 
+_COMPOSE_DATABASE = {"replicas": 1, "has_rows": True, "dialect": "compose", "prelude": ("add-target", "save-cluster")}
+
 SHAPES = {
     shape.name: shape
     for shape in (
@@ -296,7 +303,11 @@ SHAPES = {
         Shape("data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster")),
         Shape("declared", replicas=1, has_rows=True, is_declared=True, prelude=("add-target", "back-up", "export")),
         Shape("migrated", replicas=1, has_rows=True, migrates_rows=True, reverts=True, prelude=("add-target", "good")),
-        Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
+        Shape(
+            "moved-data", replicas=1, fills_node=True, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")
+        ),
+        Shape("folder", data_mount=FOLDER, **_COMPOSE_DATABASE),
+        Shape("anonymous", data_mount=ANONYMOUS, fills_node=True, **_COMPOSE_DATABASE),
         *_generate(),
         *_usual(),
         Shape("members", members="slots", has_volume=True),

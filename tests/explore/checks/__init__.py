@@ -7,6 +7,7 @@ from tests.explore.checks.availability import Availability
 from tests.explore.checks.corrections import Corrections
 from tests.explore.checks.data import Data
 from tests.explore.checks.gates import Gates, Previews
+from tests.explore.checks.hints import Hints
 from tests.explore.checks.migrations import Migrations
 from tests.explore.checks.quorum import Quorum
 from tests.explore.checks.rebuilds import Rebuilds
@@ -28,6 +29,7 @@ CHECKS = (
     Requests,
     Quorum,
     Rebuilds,
+    Hints,
     Restores,
     Data,
 )

@@ -75,6 +75,9 @@ class Check:
     def rebuild_planned(self, plan):
         """Observe the result of `plan --rebuild` at the moment at which all hosts are lost."""
 
+    def moved_without_room(self, process):
+        """Observe the end of an attempt to move the data of a process to a node that has no room for it."""
+
     def node_left(self, node): ...
 
     def redefined(self, service, before, after):

@@ -18,6 +18,9 @@ class Data(Check):
         if (process.stack, process.role) == (STACK, "web"):
             self._check_rows(process)
 
+    def moved_without_room(self, process):
+        self.require(process.exit_code is None, "stopped for a node without room", process)
+
     def _check_rows(self, process):
         world, rows = self.world, self.world.rows_on(process.node)
         self.require(len(self.run.running("web")) == 1, "the database runs twice", *self.run.running("web"))

@@ -4,6 +4,8 @@ import copy
 import re
 from functools import partial
 
+from msgspec.structs import replace
+
 from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
 from stackd.api.control.cluster_file import SET_RECOVERY_KEY, RecoveryKeyRequest
 from stackd.api.control.service import STATUS
@@ -12,9 +14,9 @@ from stackd.backup.repository import Repository
 from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
-from tests.explore.data.world import VOLUME
+from stackd.simulation.host import CAPACITY, FakeVolume
 from tests.explore.operations import REFUSALS, NotApplicable, install, operation
-from tests.explore.shapes import STACK
+from tests.explore.shapes import FOLDER, STACK
 from tests.explore.world import NODES
 from tests.support.builders.managed_cluster import RECOVERY_KEY
 
@@ -38,6 +40,10 @@ NEIGHBOURS = {
     "start",
 }
 """The other operations that are tried on shapes with rows."""
+
+
+WITHOUT_BACKUPS = {"move", "move-without-room", "copy-folder", "release", "lose-disk", "stop-daemon", "restore-cluster"}
+"""The operations of this module that are tried on a host folder and on an anonymous volume."""
 
 
 def data_operation(name, when=lambda run: True):
@@ -76,18 +82,47 @@ async def add_target(run):
 
 @data_operation("back-up")
 async def resume_and_await_backup(run):
-    await _stackd(run, "backup", "resume", VOLUME)
+    await _stackd(run, "backup", "resume", run.world.volume)
     await run.wait(BACKUP_SECONDS)
 
 
 @data_operation("back-up-by-hand", lambda run: run.shape.is_declared and run.serving())
 async def back_up_by_hand(run):
-    await _stackd(run, "volume", "backup", VOLUME)
+    await _stackd(run, "volume", "backup", run.world.volume)
 
 
-@data_operation("move")
+@data_operation("move", lambda run: run.shape.data_mount != FOLDER)
 async def move(run):
-    await _stackd(run, "volume", "move", VOLUME, "--to", _name(_other(run)), "--detach")
+    await _stackd(run, "volume", "move", run.world.volume, "--to", _name(_other(run)), "--detach")
+
+
+@data_operation("move-without-room", lambda run: run.shape.fills_node and run.is_settled and run.serving() and not run.away)
+async def move_without_room(run):
+    """Ask for a move while the other node has too little memory."""
+    node, before = _other(run), run.serving()
+    await _resize(run, node, replace(CAPACITY, memory_bytes=CAPACITY.memory_bytes // 2))
+    await run.stackd("volume", "move", run.world.volume, "--to", _name(node), "--detach")
+    await run.wait(10)
+    run.notify("moved_without_room", *before)
+    await _resize(run, node, CAPACITY)
+
+
+async def _resize(run, node, resources):
+    host = run.world.cluster.nodes[node].host
+    await run.world.set_powered(node, False)
+    host.description = replace(host.description, resources=resources)
+    await run.world.set_powered(node, True)
+    await run.wait(2)
+
+
+@data_operation("copy-folder", lambda run: run.shape.data_mount == FOLDER and not (run.running("web") or run.lost))
+async def copy_folder(run):
+    """Move a host folder as the hint for a drained node says."""
+    world, node = run.world, _other(run)
+    if world.rows_on(_home(run)) != world.written:
+        raise NotApplicable("the folder is gone")
+    world.disk(node)[world.volume] = FakeVolume(world.written)
+    await _stackd(run, "volume", "release", world.volume, "--to", _name(node))
 
 
 async def restore(run, node_of):
@@ -100,7 +135,7 @@ async def restore(run, node_of):
     def is_latest(rows):
         return any(rows[: len(one)] == one for one in latest)
 
-    await _stackd(run, "volume", "restore", VOLUME, "--to", _name(node_of(run)), "--detach", permits=is_latest)
+    await _stackd(run, "volume", "restore", run.world.volume, "--to", _name(node_of(run)), "--detach", permits=is_latest)
 
 
 data_operation("restore")(partial(restore, node_of=_home))
@@ -109,17 +144,19 @@ data_operation("restore-elsewhere", lambda run: not run.running("web"))(partial(
 
 @data_operation("release", lambda run: not run.running("web"))
 async def release(run):
-    await _stackd(run, "volume", "release", VOLUME, permits=lambda rows: not rows)
+    await _stackd(run, "volume", "release", run.world.volume, permits=lambda rows: not rows)
 
 
 @data_operation("choose")
 async def choose_newest_copy(run):
     """Run the command that `stackd status` offers for the copy with the latest row."""
     hints = " ".join(one.next for one in (await run.world.call(STATUS, Empty())).problems)
-    if not (offered := [int(one) - 1 for one in re.findall(rf"`stackd volume release {VOLUME} --to host-(\d)`", hints)]):
+    if not (
+        offered := [int(one) - 1 for one in re.findall(rf"`stackd volume release {run.world.volume} --to host-(\d)`", hints)]
+    ):
         raise NotApplicable("no copy is offered")
     node = max(offered, key=lambda one: run.world.rows_on(one)[-1:])
-    await _stackd(run, "volume", "release", VOLUME, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
+    await _stackd(run, "volume", "release", run.world.volume, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
 
 
 async def _reboot_with(run, volumes):

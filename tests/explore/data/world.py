@@ -20,7 +20,7 @@ from stackd.raft.ensemble import Ensemble
 from stackd.simulation.cluster import PACE
 from stackd.simulation.host import MemoryTaskStates
 from tests.explore.data.storage import MemoryTarget
-from tests.explore.shapes import STACK
+from tests.explore.shapes import STACK, WEB
 from tests.explore.simulated import SimulatedWorld
 from tests.support.builders.managed_cluster import RECOVERY_KEY
 
@@ -41,6 +41,7 @@ class DataWorld(SimulatedWorld):
         self.saved_log, self.saved_disks = None, []
         self.cluster_files = self._git.cluster_files
         self.saved_as_stopped = False
+        self.volume = VOLUME
         self._log = {}
 
     @asynccontextmanager
@@ -73,11 +74,16 @@ class DataWorld(SimulatedWorld):
         answers = {LOCAL_NODE: SimpleNamespace(state="manager"), JOIN_TOKEN: JoinTokenResponse(token="", addresses=())}
         return answers.get(method) or await super().call(method, request)
 
+    def _on_start(self, host, container):
+        if container.slot == f"{WEB}.1":
+            (self.volume,) = container.volumes
+        super()._on_start(host, container)
+
     def disk(self, node):
         return self._hosts[node].volumes
 
     def rows_on(self, node):
-        return self.disk(node)[VOLUME].rows if VOLUME in self.disk(node) else ()
+        return self.disk(node)[self.volume].rows if self.volume in self.disk(node) else ()
 
     def is_data_in_doubt(self):
         """Return True if the database's rows are lost, released or disputed, or its snapshot can't be made."""
@@ -85,7 +91,7 @@ class DataWorld(SimulatedWorld):
         if not started or (self._shape.migrates_rows and not self.target.is_reachable):
             return True
         if started[-1].exit_code is None:
-            return self.target.era > 0 and sum(VOLUME in host.volumes for host in self._hosts) > 1
+            return self.target.era > 0 and sum(self.volume in host.volumes for host in self._hosts) > 1
         is_released = any(permits(()) for permits in self.permitted)
         return self.target.era > 0 or is_released or self.rows_on(started[-1].node) != self.written
 
@@ -93,11 +99,11 @@ class DataWorld(SimulatedWorld):
         for number in count(1):
             await asyncio.sleep(1)
             for host in self._writing_hosts():
-                self.written = host.volumes[VOLUME].rows = (*host.volumes[VOLUME].rows, number)
+                self.written = host.volumes[self.volume].rows = (*host.volumes[self.volume].rows, number)
 
     def _writing_hosts(self, *, even_paused=False):
         for host in self._hosts:
-            users = (one for one in host.containers.values() if VOLUME in one.volumes)
+            users = (one for one in host.containers.values() if self.volume in one.volumes)
             if any(one.running and (even_paused or not one.paused) and one.healthy_at <= self.now() for one in users):
                 yield host
 
