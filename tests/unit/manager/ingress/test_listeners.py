@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import RollbackService
 from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.haproxy_config import WAITING
 from stackd.ingress.haproxy_tables import plan_tables, servers_of
 from stackd.spec.stack import Route
 from tests.support.builders.engine import TEST_USER, settings
@@ -69,5 +70,8 @@ def test_routes_that_move_to_one_port_do_not_share_the_old_tasks_ports():
     shop = a_shop(OLD, admin)
     release(shop, "v2", replace(OLD, port=80), replace(admin, port=80))
     tables = plan_tables(NodeIngress(ports=(80, 443), sites=tuple(shop.routes().values())), {}, (), (), has_lua=True)
-    ports = [{address.rpartition(":")[2] for address in servers.values()} for servers in tables.servers.values()]
+    ports = [
+        {address.rpartition(":")[2] for name, address in servers.items() if name != WAITING}
+        for servers in tables.servers.values()
+    ]
     assert sorted(map(sorted, ports)) == [["8000"], ["9000"]]
