@@ -52,6 +52,7 @@ SCENARIOS = {
     "web.volume stop crash start": "a start lets an untried release open one volume",
     "web.volume sick stop start": "a stop and a start don't spread a paused release",
     "web.rollback.apply crash git-revert": "applying the old file after an automatic rollback ends the failed release",
+    "web.docker.at-once.monitor.rollback slow-crash +add-service": "a later crash doesn't reopen an overtaken commit",
 }
 
 

@@ -97,7 +97,8 @@ class CommitHandlers:
         if current != current_commits(self._writer.view, source) or not (known or search.descendants):
             return self._not_polled(source, own)
         changed = search.changed | changed_stacks(self._writer.view, source, own.commit)
-        return self._of_descendants(source, own, search, focus_on(changed) if asked.stacks else Focus(changed))
+        focus = focus_on(changed) if asked.stacks else Focus(changed, is_inherited=True)
+        return self._of_descendants(source, own, search, focus)
 
     def _of_descendants(self, source: Source, own: CommitResultView, search: _Search, focus: Focus) -> CommitResultView:
         """Return the state of the first descendant that has the commit's changes, and has converged or still may."""

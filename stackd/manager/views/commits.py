@@ -55,12 +55,14 @@ _UNDEPLOYED = Finding(CommitState.PENDING, "waiting to be deployed")
 
 class Focus(NamedTuple):
     """The `stacks` to judge instead of those that a commit changed. With `hides_others`, no message quotes another stack.
-    Those in `removed` are meant to be absent.
+    Those in `removed` are meant to be absent. Stacks that a user asks about must work now. With `is_inherited` they are an
+    overtaken commit's, and the result of their release stands.
     """
 
     stacks: frozenset[str] = frozenset()
     hides_others: bool = False
     removed: frozenset[str] = frozenset()
+    is_inherited: bool = False
 
 
 _CHANGED_STACKS = Focus()
@@ -175,7 +177,8 @@ class _Commit:
 
     def _of_stack(self, name: str, history: list[Release], own: Revision) -> Finding:
         is_released = any(one.label == self._commit for one in history)
-        found = stack_result(self._view, history, own, as_it_runs=bool(self._focus.stacks) or not is_released)
+        is_asked = bool(self._focus.stacks) and not self._focus.is_inherited
+        found = stack_result(self._view, history, own, as_it_runs=is_asked or not is_released)
         if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):
             cause = f": {found.message}" if found.state in UNSUCCESSFUL else ""
             return Finding(CommitState.ROLLED_BACK, f"a rollback has removed {name}{cause}", found.evidence)
