@@ -192,22 +192,12 @@ class Run:
         self._quiet = (None, 0)
         self.expect_effects_within(0)
 
-    async def _is_whole(self):
-        """Return True if a stack without data runs its newest commit in full, on a complete cluster."""
-        if self.away or self.is_paused or self.shape.has_data or not self.release.is_good:
-            return False
-        is_served = [one.build for one in self.serving()] == [self.release.build] * self.release.replicas
-        latest = (await self.history())[0]
-        return is_served and latest.result == "converged" and not latest.back_from and not latest.left
-
-    async def finish(self, *, only_if_needed=False):
+    async def finish(self):
         """Let the cluster settle, and deploy a corrected file unless the last step did."""
         await self.settle()
         if self.is_stopped:
             await self.perform(Step("start"))
             await self.settle()
-        if only_if_needed and await self._is_whole():
-            return
         if self.steps[-1].name not in ("good", "new-port") or self.shape.gate:
             await self._act(Step("correct"), correct)
             await self.settle(quiet_seconds=2)

@@ -103,8 +103,7 @@ def replay(scenario, seed=1, trace=None, *, checks_invariants=True):
 class Search:
     """All sequences of up to `depth` operations or, with `sample`, that many random ones, which also vary the delays.
 
-    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0. `is_spread` divides the rarer pairs among the shapes, and
-    omits the corrected file after pairs that leave nothing to correct.
+    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0. `is_spread` divides the rarer pairs among the shapes.
     """
 
     operations: tuple[str, ...]
@@ -168,14 +167,7 @@ class _Walk:
             known = len(self._run.violations)
             try:
                 extend(argument)
-                is_thorough = not self._search.is_spread or self._search.sample or len(self._steps) == 1
-                if self._steps[-1] == LOSS:
-                    self._advance(self._run.settle(quiet_seconds=1))
-                else:
-                    if self._run.shape.has_rows and (is_thorough or self._is_turn_for_loss()):
-                        self._advance(self._run.settle())
-                        self._branch(self._perform, LOSS)
-                    self._advance(self._run.finish(only_if_needed=not is_thorough))
+                self._advance(self._run.finish())
             except NotApplicable:
                 if len(self._run.violations) == known:
                     return
