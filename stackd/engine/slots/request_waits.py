@@ -46,5 +46,7 @@ def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:
     outcome = view.outcomes.get(service.id)
     if outcome is None or outcome.cause is None or task.spec != service.submitted.spec:
         return True
+    if outcome.cause.kind is CauseKind.NO_NODE and task.node_id and not outcome.deadline.is_missed:
+        return True  # another replica lacks a node, which says nothing about the version
     # The task's own version has failed, but may have recovered since.
     return outcome.cause.kind is not CauseKind.DEADLINE and bool(earlier) and was_stable(view, service, earlier[-1])
