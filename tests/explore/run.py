@@ -91,7 +91,9 @@ class Run:
         shape = self.shape
         if shape.has_data:
             homes = {one.slot: one.node for one in self.world.processes()}
-            replicas -= sum(homes.get(f"{WEB}.{slot + 1}") in self.away for slot in range(replicas))
+            running = (one.slot for one in self.running("web"))  # scaling down keeps these, whatever their numbers
+            slots = list(dict.fromkeys((*running, *(f"{WEB}.{slot + 1}" for slot in range(replicas)))))
+            replicas -= sum(homes.get(slot) in self.away for slot in slots[:replicas])
         if shape.one_per_node or shape.is_global or shape.fills_node:
             return min(replicas, len(NODES) - len(self.away))
         return replicas

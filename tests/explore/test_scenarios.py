@@ -53,6 +53,8 @@ SCENARIOS = {
     "web.volume sick stop start": "a stop and a start don't spread a paused release",
     "web.rollback.apply crash git-revert": "applying the old file after an automatic rollback ends the failed release",
     "web.docker.at-once.monitor.rollback slow-crash +add-service": "a later crash doesn't reopen an overtaken commit",
+    "web.no-check.at-once.volume.route relabel": "requests wait during a release although one replica has no node",
+    "web.volume lose-node scale-down": "scaling down removes the replica whose data is away",
 }
 
 
