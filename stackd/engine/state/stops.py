@@ -20,7 +20,7 @@ class Stop(Record):
 
 
 class DataAtStop(Record):
-    """What the tasks of a service with volumes showed before a stop deleted them. `spec` is the last version that had worked,
+    """The use of a service's volumes, read from its tasks before a stop. `spec` is the last version that had worked,
     and `opened` has the slots on whose data another version may have run since.
     """
 
