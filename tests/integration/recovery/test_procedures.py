@@ -49,9 +49,11 @@ def test_a_missing_volume_is_restored_and_a_lost_cache_starts_empty(executor, tm
         user.deploy(shop("Restore when missing"))
         user.add_row(2)
         back_up(user)
+        user.type("stackd secret keygen --recovery recovery.txt")
         user.lose_host()
         user.manager.start()
         user.cluster.form(1)
+        user.type("stackd secret keygen --recovery recovery.txt")
         user.follow("Add a backup target", 0)
         user.deploy(shop("Restore when missing"))
         assert user.rows() == [1, 2]
