@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import signal
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import Protocol
 
 from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
+from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.agent.executor.process.device_rules import DeviceRule, restrict_v1, restrict_v2
 from stackd.spec.stack import Resources
 
@@ -25,6 +27,11 @@ _PROC_SELF_CGROUP = Path("/proc/self/cgroup")
 _PERIOD_US = 100_000
 _SMALLEST_QUOTA_US = 1_000
 """The kernel's lower bound for a CPU quota."""
+
+RESERVED_BYTES = 224 << 20
+"""Memory that tasks leave to the kernel and to the code of the host's programs. Without it, the kernel evicts and rereads that
+code for minutes before it kills a task.
+"""
 
 _MAX_MOVE_ATTEMPTS = 10
 """Maximum number of attempts to move all processes out of a cgroup. They may fork during an attempt."""
@@ -55,6 +62,10 @@ class CgroupDriver(Protocol):
         """Create a cgroup and set its limits. Where the host can, it always counts memory and limits processes. Raises
         OSError.
         """
+        ...
+
+    def reserve_memory(self) -> None:
+        """Limit all tasks together to the memory that the rest of the host doesn't need now."""
         ...
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
@@ -124,6 +135,22 @@ def _limit_processes(group: Path, limit: int) -> None:
     _write(group.parent / "pids.max", workload_process_limit(group.parent.parent))
 
 
+def workload_memory(total: int, used: int, used_by_tasks: int) -> int:
+    """Return the memory for all tasks, given the anonymous memory in use. They always get half of the host's."""
+    return max(total - (used - used_by_tasks) - RESERVED_BYTES, total // 2)
+
+
+def _reserve_memory(limit: Path, anonymous: str) -> None:
+    """Set the `limit` file of the tasks' parent cgroup. `anonymous` is the key of their anonymous memory in its statistics."""
+    text = read_kernel_file("/proc/meminfo") + read_kernel_file(limit.with_name("memory.stat"))
+    sizes = {key: int(value) for key, value in re.findall(r"(?m)^(\w+):? +(\d+)", text)}
+    if {"MemTotal", "AnonPages", anonymous} <= sizes.keys():  # otherwise there is no task, or no memory controller
+        allowed = workload_memory(sizes["MemTotal"] << 10, sizes["AnonPages"] << 10, sizes[anonymous])
+        usage = (read_kernel_file(limit.with_name(name)) for name in ("memory.current", "memory.usage_in_bytes"))
+        with contextlib.suppress(OSError):  # the usage has just grown, and the next call tries again
+            _write(limit, max(allowed, int("".join(usage) or 0)))  # a limit below the usage would itself kill, and block
+
+
 def _quota_us(nano_cpus: int) -> int:
     return max(_SMALLEST_QUOTA_US, nano_cpus * _PERIOD_US // 1_000_000_000)
 
@@ -159,7 +186,11 @@ class CgroupV1Driver:
                         _write(group / "cpu.shares", limits.cpu_shares)
                 case "pids":
                     _limit_processes(group, limits.pids)
+        self.reserve_memory()
         return TaskCgroup(tuple(joins), self.oom_counter(name))
+
+    def reserve_memory(self) -> None:
+        _reserve_memory(self._root / "memory" / self._parent / "memory.limit_in_bytes", "total_rss")
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         if "devices" not in self._controllers:
@@ -216,6 +247,8 @@ class CgroupV2Driver:
         controllers = _controllers_for(limits, (self._root / "cgroup.controllers").read_text().split())
         handed = " ".join(f"+{controller}" for controller in controllers)
         for above in (self._root, self._parent):
+            with contextlib.suppress(OSError):  # refused if it is missing, or beside real-time processes
+                _enable_controllers(above, "+cpu")  # so that many busy processes get only one task's share
             _enable_controllers(above, handed)
         if limits.memory_bytes:
             _write(group / "memory.max", limits.memory_bytes)
@@ -228,7 +261,11 @@ class CgroupV2Driver:
             _write(group / "cpu.max", f"{_quota_us(limits.nano_cpus)} {_PERIOD_US}")
         if "pids" in controllers:
             _limit_processes(group, limits.pids)
+        self.reserve_memory()
         return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name))
+
+    def reserve_memory(self) -> None:
+        _reserve_memory(self._parent / "memory.max", "anon")
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         group = self._parent / name

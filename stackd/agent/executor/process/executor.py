@@ -87,6 +87,8 @@ class ProcessExecutor:
         return self._host.describe()
 
     async def check_health(self) -> NodeCondition | None:
+        if self._groups is not None:
+            self._groups.reserve_memory()  # the host's own use changes
         return check_process_limit()
 
     async def orphan_warning(self) -> str:
