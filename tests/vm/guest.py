@@ -108,6 +108,12 @@ class Guest:
         devices = ("-nodefaults", "-device", "virtio-rng-pci", "-device", network_card)
         output_of(*AS_NEIGHBOR, "qemu-system-x86_64", *arguments, *devices, "-daemonize")
 
+    @property
+    def memory_mib(self) -> int:
+        """Return the guest's memory, or 0 if it is off."""
+        words = Path(f"/proc/{pid}/cmdline").read_text().split("\0") if (pid := self._pid()) else []
+        return int(words[words.index("-m") + 1]) if words else 0
+
     def power_off(self) -> None:
         """Cut the power: whatever the guest hasn't written to its disk is lost."""
         self._disconnect()

@@ -1,5 +1,6 @@
 """On a server with 1 GiB, a greedy stack without limits harms neither stackd nor the stack beside it."""
 
+import json
 import time
 from urllib.parse import quote
 
@@ -8,19 +9,28 @@ import pytest
 from tests.vm.guest import AS_NEIGHBOR, PATIENCE_SECONDS, eventually, output_of
 from tests.vm.lab import service_on
 
-WORKERS = "for i in $(seq 30); do dd if=/dev/zero bs=40M count=1 | sleep 9999 & done; exec sleep 9999"
-FORKS = "(for i in $(seq 8000); do sleep 9999 & done); exec sleep 9999"
+WORKERS = "for i in $$(seq 30); do dd if=/dev/zero bs=40M count=1 | sleep 9999 & done; exec sleep 9999"
+FORKS = "(for i in $$(seq 8000); do sleep 9999 & done) 2>&1; exec sleep 9999"
 ONE_LARGE_PROCESS = "exec dd if=/dev/zero of=/dev/null ibs=600M obs=601M count=2"
 
 
+@pytest.fixture(scope="module")
+def guest(lab):
+    """node1 with 1 GiB. It starts with a new disk, unless an earlier run has kept it at that size."""
+    if lab.manager.memory_mib != 1024:
+        for one in (lab.worker, lab.manager):
+            one.save_journal()
+            one.destroy()
+        lab.manager.power_on(memory_mib=1024)
+    lab.manager.wait_for_boot()
+    return lab.manager
+
+
 @pytest.fixture(scope="module", params=["process", "docker"])
-def small_server(request, lab):
-    """A new node1 that serves a routed stack of two services."""
-    guest = lab.manager
-    for one in (lab.worker, guest):
-        one.save_journal()
-        one.destroy()
-    guest.power_on(memory_mib=1024)
+def small_server(request, lab, guest):
+    """A single node that serves a routed stack of two services."""
+    if (node := guest.run("cat /var/lib/stackd/node.json", check=False)) and json.loads(node)["executor"] != request.param:
+        guest.run("systemctl stop stackd; stackd down --yes; rm -rf /var/lib/stackd /etc/default/stackd")
     lab.start_manager(request.param)
     guest.stackd("node", "update", "--entry", "on", guest.name)
     routed = {"x-stackd": {"executor": "container", "route": "shop.localhost:80"}}
