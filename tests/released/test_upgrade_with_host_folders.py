@@ -50,7 +50,7 @@ def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_p
             node.start()
             cluster.until_ready(1)
         cluster.eventually(lambda: manager.cli("volume", "ls").out.count("current") == 3, "all data is recorded")
-        assert "No changes" in manager.cli("apply", "-f", file).out
+        assert "No changes" in manager.cli("apply", "-f", file).err
         assert tasks() == before
         assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == ["volume.shared"]
 
