@@ -15,15 +15,12 @@ from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems
 from stackd.spec.schema import schema_text
-from stackd.spec.schema_match import SchemaMatcher
 
 _TYPES = {"object": "a mapping", "array": "a list", "integer": "an integer", "boolean": "true or false", "null": "empty"}
 
 
 def mismatches(schema: str, root: Node) -> list[Problem]:
     """Check a file against the schema called `schema`. The codes are those of settings, where a mismatch is an error."""
-    if _matcher(schema).matches(plain(root)):
-        return []
     errors = sorted(_validator(schema).iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
     return [_mismatch(_cause(error), root) for error in errors]
 
@@ -40,20 +37,15 @@ def stack_editor_warnings(stacks: Iterable[LoadedStack]) -> Iterator[Problem]:
     texts = {}
     for stack in stacks:
         intact = () if stack.env_file_format == COMPOSE_FORMAT else stack.sources.roots()  # Compose's rules edit the trees
-        sound = {root.source for root in intact if _matcher("stack").matches(plain(root, as_written=True))}
+        sound = {root.source for root in intact if _validator("stack").is_valid(plain(root, as_written=True))}
         texts.update({one.file: one.text for one in stack.sources.texts() if one not in sound})
     for file, text in texts.items():
         yield from editor_warnings("stack", text.encode(), file)
 
 
 @cache
-def _matcher(schema: str) -> SchemaMatcher:
-    return SchemaMatcher(json.loads(schema_text(schema)))
-
-
-@cache
 def _validator(schema: str) -> Any:
-    from jsonschema import Draft7Validator  # imported lazily: most files have no mismatch
+    from jsonschema import Draft7Validator  # imported lazily: workers and most commands never need it
 
     return Draft7Validator(json.loads(schema_text(schema)))
 
