@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from stackd.base.errors import Problem
 from stackd.base.masking import Mask
-from stackd.cli.core.options import StackSelection
 from stackd.cli.stack_files import check_stacks
 from stackd.cli.stack_search import listed_environments
+from stackd.cli.stack_selection import StackSelection
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 

@@ -14,10 +14,10 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.cli.core.options import StackSelection
 from stackd.cli.stack_loading import Candidate, load_candidate, named_environment, read_inputs
 from stackd.cli.stack_loading import StackFile as StackFile
 from stackd.cli.stack_search import find_stacks, relative_to_root
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import (
     drop_used_override_warnings,
@@ -80,7 +80,13 @@ def read_merged_document(selection: StackSelection, environment: Mapping[str, st
     return loaded
 
 
-def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, builds: bool = False) -> tuple[StackFile, ...]:
+def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tuple[StackFile, ...]:
+    return read_stacks_and_warnings(selection, environment)[0]
+
+
+def read_stacks_and_warnings(
+    selection: StackSelection, environment: Mapping[str, str], *, builds: bool = False
+) -> tuple[tuple[StackFile, ...], Sequence[Problem]]:
     """Load the selected stack files. Warnings are printed to stderr. With `builds`, the caller builds their images.
 
     Raises SpecErrors with every problem found, and the same errors as `check_stacks`.
@@ -95,7 +101,7 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
         click.echo(format_summarized(warnings), err=True)
     for line in findings.skipped_lines():
         click.echo(line, err=True)
-    return findings.stacks
+    return findings.stacks, warnings
 
 
 def _check_environment_has_stacks(has_stacks: bool, skipped: Mapping[str, str]) -> None:

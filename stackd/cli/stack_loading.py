@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.cli.core.options import StackSelection
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import (

@@ -13,10 +13,10 @@ from typing import NamedTuple
 import click
 
 from stackd.base.errors import Problem, StackdError
-from stackd.cli.core.options import StackSelection
 from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.piped_file import STDIN, PipedFiles
 from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
 from stackd.gitops.discovery import (

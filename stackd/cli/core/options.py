@@ -16,6 +16,7 @@ from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
+from stackd.cli.stack_selection import StackSelection
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -211,21 +212,6 @@ def wait_options(command: Decorated) -> Decorated:
         "-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for the change to complete."
     )
     return detach(timeout_option(command))
-
-
-@dataclass(frozen=True, slots=True)
-class StackSelection:
-    """The stack files selected with `-f`, and the related options that control how they are loaded."""
-
-    paths: tuple[str, ...]
-    name: str | None = None
-    project_name: str | None = None
-    project_directory: str | None = None
-    env_files: tuple[str, ...] = ()
-    profiles: tuple[str, ...] = ()
-    environment: str = ""
-    suffix: str = ""
-    dialect: str | None = None
 
 
 def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:

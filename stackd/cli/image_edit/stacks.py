@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stackd.base.errors import Problem, SpecErrors
-from stackd.cli.core.options import StackSelection
 from stackd.cli.stack_loading import Candidate, load_candidate, read_inputs
 from stackd.cli.stack_search import find_stacks, listed_environments
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.environments import as_overlay
 from stackd.spec.dotenv import VARIABLES_FILE

@@ -19,7 +19,7 @@ from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
-from stackd.cli.stack_files import StackFile
+from stackd.cli.stack_loading import StackFile
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
 from stackd.posting.render import code_block

@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Sequence, Set
 
 import click
 
 from stackd.api.control.urls import URLS, UrlsRequest, UrlView
-from stackd.api.views import ProblemView, StatusView
+from stackd.api.views import ProblemView, StatusView, WarningView
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
 
 MAX_SHOWN = 20
 
 
-def fetch_urls(daemon: Daemon, stacks: Iterable[str]) -> tuple[UrlView, ...]:
+def fetch_urls(
+    daemon: Daemon, stacks: Iterable[str], on_warning: Callable[[WarningView], None] = lambda _: None
+) -> tuple[UrlView, ...]:
     """Return the URLs of `stacks`. An error is only a warning, because the deployment has succeeded."""
     try:
         return daemon.call(URLS, UrlsRequest(stacks=tuple(stacks))).items
     except StackdError as error:
         if error.code != "api.method.unknown":
-            click.echo(f"warning: cannot list the URLs: {error.message}", err=True)
+            warning = WarningView(message=f"cannot list the URLs: {error.message}", hint=error.hint or "")
+            click.echo(f"warning: {warning.message}", err=True)
+            on_warning(warning)
         return ()
 
 

@@ -54,6 +54,13 @@ def test_options_take_effect_and_closing_a_stream_ends_its_process(node):
     assert failure(lambda: client.status("--help")).code == "service.unknown"
 
 
+def test_apply_returns_the_warnings_about_the_file_and_the_plan(node):
+    Path("stack.yaml").write_text("name: shop\nservices:\n  web: {image: app, build: ., command: [sleep, '600']}\n")
+    of_file, *of_plan = Client(node.host).apply("stack.yaml", wait=False).warnings
+    assert of_file.message.startswith("stack.yaml:3:")
+    assert any("executor" in one.hint for one in of_plan)
+
+
 def test_errors_have_their_code_and_position(tmp_path):
     client = Client(f"unix://{tmp_path}/none")
     (tmp_path / "stack.yaml").write_text("name: shop\nservices:\n  web: {image: a, prots: []}\n")

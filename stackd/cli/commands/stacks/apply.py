@@ -5,39 +5,29 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Sequence, Set
-from contextlib import nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
+from functools import partial
 
 import click
 
-from stackd.api.control.service import (
-    APPLY,
-    SERVICES,
-    STACKS,
-    STATUS,
-    ApplyRequest,
-    ApplyResponse,
-    ListRequest,
-    PlanRequest,
-)
+from stackd.api.control.service import STATUS, ApplyResponse
 from stackd.api.control.urls import UrlView
 from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
-from stackd.api.views import PlanView
-from stackd.base.errors import Refused, StackdError
+from stackd.api.views import WarningView
+from stackd.base.errors import Problem, Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
+from stackd.cli.apply.workflow import ApplyOptions, Deployment
 from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.stacks.plan import plan as plan_command
-from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
+from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of
 from stackd.cli.commands.stacks.project_files import ProjectFiles
-from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
-from stackd.cli.commands.takeover.from_swarm import SwarmMigration
+from stackd.cli.commands.takeover.in_place import InPlaceTakeover
 from stackd.cli.core.confirm import ask, confirm
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
-    StackSelection,
     example,
     file_options,
     host_option,
@@ -49,14 +39,13 @@ from stackd.cli.core.options import (
 )
 from stackd.cli.render.formats import document, warning_lines
 from stackd.cli.render.humanize import count
-from stackd.cli.render.plan import refusal_error, summary
-from stackd.cli.render.problems import problem_lines
-from stackd.cli.stack_files import StackFile, read_stacks
+from stackd.cli.render.problems import problem_lines, sentence
+from stackd.cli.stack_files import read_stacks_and_warnings
+from stackd.cli.stack_selection import StackSelection
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
-from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
-from stackd.spec.key_positions import key_positions
+from stackd.cli.wait.verdict import RolloutExpectation
 
 
 @click.command(
@@ -121,174 +110,89 @@ def apply(
     if dry_run:
         if build or resolve_image == "never":
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
-        options = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
-        click.get_current_context().invoke(plan_command, **asdict(selection), **options)
+        shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
+        click.get_current_context().invoke(plan_command, **asdict(selection), **shared)
         return
-    files = read_stacks(selection, invocation.environment, builds=build)
+    job = ci_job(invocation.environment)
+    options = ApplyOptions(
+        adopt=adopt,
+        as_written=resolve_image == "never",
+        refreshes_images=refreshes_images,
+        environment=selection.environment,
+        suffix=selection.suffix,
+        preview=preview,
+        reverts=on_failure == "revert",
+        fails_fast=fail_fast,
+        asks=not yes,
+        waits=not detach,
+        author=job.actor,
+        subject=job.subject,
+    )
+    files, file_warnings = read_stacks_and_warnings(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
     started, stacks = time.monotonic(), {file.spec.name for file in files}
-    urls: Sequence[UrlView] = ()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
-        project = ProjectFiles(invocation, daemon, files)
-        files = files if in_place else tuple(map(project.pack, files))  # containers that are taken over keep their mounts
-        plan_request = PlanRequest(
-            stacks=tuple(file.spec for file in files),
-            files=tuple(file.path for file in files),
-            adopt=adopt,
-            brief=True,
-            as_written=in_place or resolve_image == "never",
-            refreshes_images=refreshes_images,
-            environment=selection.environment,
-            suffix=selection.suffix,
-            preview_ns=preview,
-        )
-        plan = project.annotate(_plan(daemon, files, plan_request))
-        containers = containers_in_place(daemon, files, plan) if in_place else ()
-        migration = SwarmMigration(daemon, files) if in_place else None
-        if migration and detach:
-            raise click.UsageError(
-                "--detach cannot be used when migrating from Swarm, because this command performs the handover"
-            )
-        present = (*containers, *(migration.containers if migration else ()))
-        for line in in_place_lines(present, invocation.now()):
-            click.echo(line, err=True)
-        for line in (
-            *warning_lines(plan.warnings),
-            *(f"{one.name}: {one.moved_tag}" for one in plan.services if one.moved_tag),
-        ):
-            click.echo(line, err=True)
-        if plan.replaced_volumes:
-            confirm(invocation, f"Continue with empty volumes in place of {', '.join(plan.replaced_volumes)}?", yes=yes)
-        confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
-        names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
-        earlier = daemon.call(SERVICES, ListRequest(names=names)).items
-        project.upload()
-        job = ci_job(invocation.environment)
-        request = ApplyRequest(
-            stacks=tuple(file.spec for file in files),
-            files=tuple(file.path for file in files),
-            adopt=adopt,
-            base_version=plan.base_version if confirmed else 0,
-            reverts=on_failure == "revert",
-            as_written=bool(present) or resolve_image == "never",
-            refreshes_images=refreshes_images,
-            places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
-            homes=migration.volume_affinities if migration else (),
-            lists_compose_keys=True,
-            author=job.actor,
-            subject=job.subject,
-            environment=selection.environment,
-            suffix=selection.suffix,
-            preview_ns=preview,
-        )
-        with (
-            offer_containers(daemon, files if containers else ()),
-            migration.register_successors() if migration else nullcontext(),
-        ):
-            response = daemon.call(APPLY, request)
-        _print_summary(response, plan)
-        if not detach:
-            expectation = RolloutExpectation(
-                services=response.services,
-                gone=_removals(plan),
-                earlier_rollouts=rollouts_of(earlier),
-                earlier_refusals=refusals_of(earlier),
-                submissions=dict(zip(response.services, response.submissions, strict=False)),
-                revisions=(response.revision,) if response.changed else (),
-                fails_fast=fail_fast,
-            )
-            may_revert = (lambda one: one.id == response.revision) if request.reverts else None
-            with migration.handing_over(invocation) if migration else nullcontext():
-                wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
-            if migration is not None:
-                migration.finish()
-            urls = fetch_urls(daemon, stacks)
-            _print_warnings(daemon, invocation, stacks, urls)
+        terminal = _Terminal(invocation, daemon, timeout, warnings=list(map(_as_view, file_warnings)))
+        takeover = partial(InPlaceTakeover, invocation, daemon, files, detach=detach) if in_place else None
+        response = Deployment(daemon, terminal, ProjectFiles(invocation, daemon, files), options, takeover).run(files)
+        urls = () if detach else terminal.inspect(stacks)
         previews = previews_of(daemon, stacks) if preview else ()
-    _print_result(invocation, response, previews, urls, waited=None if detach else time.monotonic() - started)
-
-
-def _plan(daemon: Daemon, files: tuple[StackFile, ...], request: PlanRequest) -> PlanView:
-    """Request a dry run of the deployment, so that service removals are known in advance. Raises Refused if the cluster would
-    reject the files.
-    """
-    plan = request_plan(daemon, request)
-    if (refused := refusal_error(plan, files, "apply.refused")) is not None:
-        raise refused
-    return plan
-
-
-def _removals(plan: PlanView) -> tuple[str, ...]:
-    return tuple(service.name for service in plan.services if service.action == "remove")
-
-
-def _confirm(
-    daemon: Daemon,
-    invocation: Invocation,
-    files: tuple[StackFile, ...],
-    plan: PlanView,
-    stopped: Sequence[str],
-    *,
-    adopt: bool,
-    yes: bool,
-) -> bool:
-    """Ask for confirmation if `stackd apply` would remove services, take over stacks that are synced from git or a directory,
-    or stop existing Compose or Swarm containers. Return True if the user was asked.
-
-    Raises Refused if the user declines, or if confirmation is needed and the CLI isn't interactive.
-    """
-    removals = _removals(plan)
-    taken = _adopted_stacks(daemon, files) if adopt else ()
-    effects = []
-    if removals:
-        effects.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
-    if taken:
-        effects.append(f"takes over {', '.join(taken)}")
-    if stopped:
-        effects.append(f"stops and replaces {', '.join(stopped)}")
-    if not effects or yes:
-        return False
-    what = f"This {' and '.join(effects)}."
-    if not invocation.interactive:
-        raise Refused("apply.confirm", what, hint="use --yes to skip the confirmation")
-    if not ask(invocation, f"{what} Continue?"):
-        raise Refused("apply.declined", "nothing was changed")
-    return True
-
-
-def _adopted_stacks(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
-    """Describe each stack that `apply --adopt` would take over from the git repository or directory that it is currently synced
-    from, as "stack NAME from source SOURCE".
-    """
-    ours = {file.spec.name for file in files}
-    return tuple(
-        f"stack {stack.name} from source {stack.source}"
-        for stack in daemon.call(STACKS, Empty()).items
-        if stack.name in ours and stack.source
+    _print_result(
+        invocation, response, previews, urls, terminal.warnings, waited=None if detach else time.monotonic() - started
     )
 
 
-def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
-    for line in warning_lines([one for one in response.warnings if one not in plan.warnings]):
-        click.echo(line, err=True)
-    click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
-    if response.restarted:
-        click.echo(f"Restarting with the image that was pushed again: {', '.join(response.restarted)}", err=True)
-    if response.retried:
-        click.echo(f"Retrying the tasks that never started: {', '.join(response.retried)}", err=True)
+@dataclass(frozen=True, slots=True)
+class _Terminal:
+    """The `User` of a deployment on the command line. `warnings` collects those that were printed, for the JSON result."""
+
+    invocation: Invocation
+    daemon: Daemon
+    timeout: Duration
+    warnings: list[WarningView]
+
+    def note(self, text: str) -> None:
+        click.echo(text, err=True)
+
+    def warn(self, warnings: Sequence[WarningView]) -> None:
+        self.warnings.extend(warnings)
+        for line in warning_lines(warnings):
+            self.note(line)
+
+    def offer_to_stop(self, question: str) -> None:
+        confirm(self.invocation, question, yes=False)
+
+    def require_consent(self, effects: str) -> None:
+        if not self.invocation.interactive:
+            raise Refused("apply.confirm", effects, hint="use --yes to skip the confirmation")
+        if not ask(self.invocation, f"{effects} Continue?"):
+            raise Refused("apply.declined", "nothing was changed")
+
+    def follow(self, expectation: RolloutExpectation, reverting: str | None) -> None:
+        may_revert = None if reverting is None else (lambda one: one.id == reverting)
+        wait_for(self.daemon, create_display(self.invocation), expectation, self.timeout, may_revert)
+
+    def inspect(self, stacks: Set[str]) -> Sequence[UrlView]:
+        """Return the URLs of converged stacks. Print why they may still not work, and the removals that a sync holds back."""
+        urls = fetch_urls(self.daemon, stacks, self.warnings.append)
+        with contextlib.suppress(StackdError):  # the deployment has succeeded
+            status = self.daemon.call(STATUS, Empty())
+            for problem in deployment_warnings(status, stacks, urls):
+                self.warnings.append(WarningView(message=sentence(problem), hint=problem.next))
+                self.note(problem_lines(problem, self.invocation.now()))
+            if status.held_back:
+                held = WarningView(
+                    message=f"Removal held back: {', '.join(status.held_back)}", hint="run `stackd status` for details"
+                )
+                self.warnings.append(held)
+                self.note(f"{held.message}; {held.hint}.")
+        return urls
 
 
-def _print_warnings(daemon: Daemon, invocation: Invocation, stacks: Set[str], urls: Sequence[UrlView]) -> None:
-    """Print why converged stacks may still not work, and the removals that a sync holds back. Errors are ignored, because the
-    deployment has succeeded.
-    """
-    with contextlib.suppress(StackdError):
-        status = daemon.call(STATUS, Empty())
-        for problem in deployment_warnings(status, stacks, urls):
-            click.echo(problem_lines(problem, invocation.now()), err=True)
-        if status.held_back:
-            click.echo(f"Removal held back: {', '.join(status.held_back)}; run `stackd status` for details.", err=True)
+def _as_view(problem: Problem) -> WarningView:
+    place = f"{problem.position}: " if problem.position else ""
+    return WarningView(message=place + problem.message, hint=problem.hint or "")
 
 
 def _print_result(
@@ -296,6 +200,7 @@ def _print_result(
     response: ApplyResponse,
     previews: Sequence[PreviewView],
     urls: Sequence[UrlView],
+    warnings: Sequence[WarningView],
     *,
     waited: float | None,
 ) -> None:
@@ -306,7 +211,7 @@ def _print_result(
             "converged": waited is not None,
             "services": list(response.services),
             "urls": urls,
-            **({"warnings": response.warnings} if response.warnings else {}),
+            **({"warnings": warnings} if warnings else {}),
             **({"previews": previews} if previews else {}),
         }
         click.echo(document("ApplyResult", result))

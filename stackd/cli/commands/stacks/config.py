@@ -10,8 +10,9 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.cli.commands.objects import config as configs
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import StackSelection, example, file_options, output_option
+from stackd.cli.core.options import example, file_options, output_option
 from stackd.cli.stack_files import read_merged_document
+from stackd.cli.stack_selection import StackSelection
 from stackd.spec.docker.bodies import docker_bodies
 from stackd.spec.interpolate import is_text
 from stackd.spec.load import LoadedDocument

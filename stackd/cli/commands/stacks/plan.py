@@ -19,8 +19,9 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, WarningView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
+from stackd.cli.apply.planning import request_plan
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
-from stackd.cli.commands.stacks.preview import preview_option, request_plan
+from stackd.cli.commands.stacks.preview import preview_option
 from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, request_source_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
@@ -28,7 +29,6 @@ from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
-    StackSelection,
     example,
     file_options,
     host_option,
@@ -42,6 +42,7 @@ from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
 from stackd.cli.render.rebuild import rebuild_text
 from stackd.cli.stack_files import StackFile, read_stacks
+from stackd.cli.stack_selection import StackSelection
 
 
 @click.command(

@@ -9,13 +9,10 @@ from datetime import datetime
 
 import click
 
-from stackd.api.control.service import PLAN, STACKS, PlanRequest
+from stackd.api.control.service import STACKS
 from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
-from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
-from stackd.base.errors import Refused
-from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.core.options import DURATION
@@ -36,29 +33,6 @@ preview_option = click.option(
         "which is removed with its volumes after this time (such as 3d) unless it is applied again."
     ),
 )
-
-_REFRESH_LEVEL = 8
-"""Feature level of the first managers that know `refreshes_images`."""
-
-
-def request_plan(daemon: Daemon, request: PlanRequest) -> PlanView:
-    """Request a dry run of deploying stack files. Raises Refused if the manager's version is too old for `--environment`,
-    `--preview` or a key of the files, and would ignore it.
-    """
-    plan = daemon.call(PLAN, request)
-    if not plan.refused and (plan.environment, plan.is_preview) != (request.environment, bool(request.preview_ns)):
-        message = f"cannot use {'--preview' if request.preview_ns else '--environment'}: the manager runs an older stackd"
-        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
-    if request.refreshes_images and not plan.refused and plan.known_level < _REFRESH_LEVEL:
-        message = "cannot use --resolve-image always: the manager runs an older stackd"
-        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
-    services = (service for stack in request.stacks for service in stack.services)
-    for service in services if plan.known_level < FEATURE_LEVEL and not plan.refused else ():
-        need = max(required_level(service.task), required_level(service.settings))
-        if need.level > plan.known_level:
-            message = f"cannot deploy {service.name}: the manager runs an older stackd, which would ignore {need.field}"
-            raise Refused("cluster.upgrading", message, hint="upgrade all managers")
-    return plan
 
 
 def previews_of(daemon: Daemon, stacks: Collection[str]) -> tuple[PreviewView, ...]:

@@ -15,10 +15,10 @@ from stackd.api.views import PlanView, SourceView
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.cli.checkout import git_lines, repositories_of
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.core.options import StackSelection
 from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.remote import repository_of
 from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment

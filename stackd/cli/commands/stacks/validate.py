@@ -11,7 +11,7 @@ import click
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import StackSelection, example, file_options, output_option, path_arguments
+from stackd.cli.core.options import example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
@@ -19,6 +19,7 @@ from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
 from stackd.cli.stack_search import listed_environments, relative_to_root
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.cluster_file.keys import CLUSTER_FILE

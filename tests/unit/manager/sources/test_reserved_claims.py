@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.cli.core.options import StackSelection
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.stack_files import check_stacks
+from stackd.cli.stack_selection import StackSelection
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 

@@ -7,10 +7,11 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.api.control.urls import URLS, Urls, UrlView
-from stackd.api.views import ProblemView, ViolationView
+from stackd.api.views import ProblemView, ViolationView, WarningView
 from stackd.base.errors import Refused, StackdError
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import (
@@ -188,6 +189,20 @@ def test_apply_prints_its_result_as_json(stackd: CliRunner, shop: str) -> None:
         "services": ["shop_web"],
         "urls": [],
     }
+
+
+def test_json_result_has_each_warning_that_was_printed(stackd: CliRunner, shop: str) -> None:
+    planned, both, late = (WarningView(message=f"{name} warning", hint="act") for name in ("planned", "repeated", "late"))
+    Path(shop).write_text(SHOP + "    build: .\n")
+    stackd.control.planned = structs.replace(stackd.control.planned, warnings=(planned, both))
+    stackd.control.apply_response = structs.replace(stackd.control.apply_response, warnings=(both, late))
+    closed = ProblemView(level="know", kind="port", subject="shop_web", stack="shop", what="port 80 is closed")
+    stackd.control.state = a_status(problems=(closed,), held_back=("blog",))
+    ended = stackd("apply", "-f", shop, "-o", "json")
+    of_file, *others = (one["message"] for one in json.loads(ended.out)["warnings"])
+    assert of_file.startswith(f"{shop}:5:5: ")
+    assert others == [planned.message, both.message, late.message, closed.what, "Removal held back: blog"]
+    assert all(ended.err.count(message) == 1 for message in others)
 
 
 def test_non_interactive_apply_refuses_removals_without_yes(stackd: CliRunner, shop: str) -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from stackd.cli.core.options import StackSelection
 from stackd.cli.stack_files import check_stacks
+from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.reader import StackReader
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.planned_source import app, text_tree

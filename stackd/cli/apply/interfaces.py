@@ -1,0 +1,60 @@
+"""What a deployment needs from its caller: the cluster, the user, local files and the containers to take over."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from stackd.api.control.service import ApplyRequest
+from stackd.api.rpc.method import A, Q, Unary
+from stackd.api.views import PlanView, WarningView
+from stackd.cli.stack_loading import StackFile
+from stackd.cli.wait.verdict import RolloutExpectation
+
+
+class Cluster(Protocol):
+    def call(self, method: Unary[Q, A], request: Q) -> A: ...
+
+
+class User(Protocol):
+    """Whoever has asked for the deployment."""
+
+    def note(self, text: str) -> None: ...
+    def warn(self, warnings: Sequence[WarningView]) -> None: ...
+
+    def offer_to_stop(self, question: str) -> None:
+        """Raise Refused if the user says no. Continue if nobody can be asked."""
+
+    def require_consent(self, effects: str) -> None:
+        """Raise Refused unless the user agrees."""
+
+    def follow(self, expectation: RolloutExpectation, reverting: str | None) -> None:
+        """Show the rollout until it converges, or raise its failure. `reverting` is the revision that a failure reverts."""
+
+
+class Project(Protocol):
+    """The local files that the stacks mount."""
+
+    def pack(self, file: StackFile) -> StackFile: ...
+    def annotate(self, plan: PlanView) -> PlanView: ...
+    def upload(self) -> None: ...
+
+
+class Takeover(Protocol):
+    """The Compose or Swarm containers that already run the stacks."""
+
+    def describe(self) -> Sequence[str]:
+        """Return a line about each container's future."""
+
+    def replaced(self) -> Sequence[str]:
+        """Return the names of the containers that will be stopped."""
+
+    def adapt(self, request: ApplyRequest) -> ApplyRequest:
+        """Return the request with the containers' images and nodes kept."""
+
+    def offering(self) -> AbstractContextManager[None]:
+        """Offer the containers to the tasks that are created inside the block."""
+
+    def handing_over(self) -> AbstractContextManager[None]:
+        """Stop Swarm's tasks as their successors start inside the block."""

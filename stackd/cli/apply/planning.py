@@ -1,0 +1,32 @@
+"""The dry run that `stackd plan` shows, and that precedes every deployment."""
+
+from __future__ import annotations
+
+from stackd.api.control.service import PLAN, PlanRequest
+from stackd.api.views import PlanView
+from stackd.base.errors import Refused
+from stackd.base.levels import FEATURE_LEVEL, required_level
+from stackd.cli.apply.interfaces import Cluster
+
+_REFRESH_LEVEL = 8
+"""Feature level of the first managers that know `refreshes_images`."""
+
+
+def request_plan(cluster: Cluster, request: PlanRequest) -> PlanView:
+    """Request a dry run of deploying stack files. Raises Refused if the manager's version is too old for `--environment`,
+    `--preview` or a key of the files, and would ignore it.
+    """
+    plan = cluster.call(PLAN, request)
+    if not plan.refused and (plan.environment, plan.is_preview) != (request.environment, bool(request.preview_ns)):
+        message = f"cannot use {'--preview' if request.preview_ns else '--environment'}: the manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    if request.refreshes_images and not plan.refused and plan.known_level < _REFRESH_LEVEL:
+        message = "cannot use --resolve-image always: the manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    services = (service for stack in request.stacks for service in stack.services)
+    for service in services if plan.known_level < FEATURE_LEVEL and not plan.refused else ():
+        need = max(required_level(service.task), required_level(service.settings))
+        if need.level > plan.known_level:
+            message = f"cannot deploy {service.name}: the manager runs an older stackd, which would ignore {need.field}"
+            raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    return plan

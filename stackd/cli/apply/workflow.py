@@ -1,0 +1,154 @@
+"""Deploys loaded stack files: plan, confirm, upload, submit and wait. Nothing is changed before the user has agreed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
+
+from stackd.api.control.service import APPLY, SERVICES, STACKS, ApplyRequest, ApplyResponse, ListRequest, PlanRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import PlanView
+from stackd.base.time import Duration
+from stackd.cli.apply.interfaces import Cluster, Project, Takeover, User
+from stackd.cli.apply.planning import request_plan
+from stackd.cli.render.humanize import count
+from stackd.cli.render.plan import refusal_error, summary
+from stackd.cli.stack_loading import StackFile
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+from stackd.spec.key_positions import key_positions
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplyOptions:
+    """How to deploy. `as_written` leaves image tags unresolved, and `author` and `subject` are for the history."""
+
+    adopt: bool = False
+    as_written: bool = False
+    refreshes_images: bool = False
+    environment: str = ""
+    suffix: str = ""
+    preview: Duration = Duration(0)
+    reverts: bool = False
+    fails_fast: bool = False
+    asks: bool = True
+    waits: bool = True
+    author: str = ""
+    subject: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Deployment:
+    """One deployment. With `find_takeover`, it takes over the containers that this function finds for the plan."""
+
+    cluster: Cluster
+    user: User
+    project: Project
+    options: ApplyOptions
+    find_takeover: Callable[[PlanView], Takeover] | None = None
+
+    def run(self, files: Sequence[StackFile]) -> ApplyResponse:
+        """Deploy `files`. Raises Refused if the cluster or the user objects, and the errors of `User.follow`."""
+        if self.find_takeover is None:  # containers that are taken over keep their mounts
+            files = tuple(map(self.project.pack, files))
+        plan = self._plan(files)
+        takeover = self.find_takeover(plan) if self.find_takeover else None
+        self._report_plan(plan, takeover)
+        confirmed = self.options.asks and self._confirm(files, plan, takeover.replaced() if takeover else ())
+
+        names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
+        earlier = self.cluster.call(SERVICES, ListRequest(names=names)).items
+        self.project.upload()
+        request = self._request(files, base_version=plan.base_version if confirmed else 0)
+        request = takeover.adapt(request) if takeover else request
+        with takeover.offering() if takeover else nullcontext():
+            response = self.cluster.call(APPLY, request)
+        self._report_response(response, plan)
+
+        if self.options.waits:
+            expectation = RolloutExpectation(
+                services=response.services,
+                gone=_removals(plan),
+                earlier_rollouts=rollouts_of(earlier),
+                earlier_refusals=refusals_of(earlier),
+                submissions=dict(zip(response.services, response.submissions, strict=False)),
+                revisions=(response.revision,) if response.changed else (),
+                fails_fast=self.options.fails_fast,
+            )
+            with takeover.handing_over() if takeover else nullcontext():
+                self.user.follow(expectation, response.revision if request.reverts else None)
+        return response
+
+    def _plan(self, files: Sequence[StackFile]) -> PlanView:
+        options = self.options
+        request = PlanRequest(
+            stacks=tuple(file.spec for file in files),
+            files=tuple(file.path for file in files),
+            adopt=options.adopt,
+            brief=True,
+            as_written=options.as_written or self.find_takeover is not None,
+            refreshes_images=options.refreshes_images,
+            environment=options.environment,
+            suffix=options.suffix,
+            preview_ns=options.preview,
+        )
+        plan = request_plan(self.cluster, request)
+        if (refused := refusal_error(plan, files, "apply.refused")) is not None:
+            raise refused
+        return self.project.annotate(plan)
+
+    def _report_plan(self, plan: PlanView, takeover: Takeover | None) -> None:
+        for line in takeover.describe() if takeover else ():
+            self.user.note(line)
+        self.user.warn(plan.warnings)
+        for service in plan.services:
+            if service.moved_tag:
+                self.user.note(f"{service.name}: {service.moved_tag}")
+
+    def _confirm(self, files: Sequence[StackFile], plan: PlanView, stopped: Sequence[str]) -> bool:
+        """Ask about what the plan would lose or take over. Return True if consent was required, so that the plan must hold."""
+        if plan.replaced_volumes:
+            self.user.offer_to_stop(f"Continue with empty volumes in place of {', '.join(plan.replaced_volumes)}?")
+        ours = {file.spec.name for file in files}
+        stacks = self.cluster.call(STACKS, Empty()).items if self.options.adopt else ()
+        effects = []
+        if removals := _removals(plan):
+            effects.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
+        if taken := [f"stack {one.name} from source {one.source}" for one in stacks if one.name in ours and one.source]:
+            effects.append(f"takes over {', '.join(taken)}")
+        if stopped:
+            effects.append(f"stops and replaces {', '.join(stopped)}")
+        if effects:
+            self.user.require_consent(f"This {' and '.join(effects)}.")
+        return bool(effects)
+
+    def _request(self, files: Sequence[StackFile], *, base_version: int) -> ApplyRequest:
+        options = self.options
+        return ApplyRequest(
+            stacks=tuple(file.spec for file in files),
+            files=tuple(file.path for file in files),
+            adopt=options.adopt,
+            base_version=base_version,
+            reverts=options.reverts,
+            as_written=options.as_written,
+            refreshes_images=options.refreshes_images,
+            places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
+            lists_compose_keys=True,
+            author=options.author,
+            subject=options.subject,
+            environment=options.environment,
+            suffix=options.suffix,
+            preview_ns=options.preview,
+        )
+
+    def _report_response(self, response: ApplyResponse, plan: PlanView) -> None:
+        self.user.warn([one for one in response.warnings if one not in plan.warnings])
+        self.user.note(summary(plan) if response.changed else "No changes: the cluster already has this configuration.")
+        if response.restarted:
+            self.user.note(f"Restarting with the image that was pushed again: {', '.join(response.restarted)}")
+        if response.retried:
+            self.user.note(f"Retrying the tasks that never started: {', '.join(response.retried)}")
+
+
+def _removals(plan: PlanView) -> tuple[str, ...]:
+    return tuple(service.name for service in plan.services if service.action == "remove")
