@@ -61,7 +61,7 @@ def _awaited_by_update(view: View, service: Service) -> list[Member]:
     members, wanted = members_of(view, service), DesiredSpec(view, service)
     own = [one for one in members.all if one.service.id == service.id]
     for one in own:
-        is_trying = all(wanted.is_up_to_date(task) and not is_unplaceable(view, task) for task in one.tasks)
+        is_trying = not one.tasks or any(wanted.is_up_to_date(task) and not is_unplaceable(view, task) for task in one.tasks)
         if one.is_missing and is_trying and not any(copy.holds for copy in one.copies):
             return []
     if any(not wanted.is_up_to_date(task) for one in own for task in one.serving):
