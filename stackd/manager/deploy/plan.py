@@ -344,7 +344,8 @@ def _step(after: View, service: str, moment: ForecastEvent) -> PlanStepView:
 
 
 def _placement(view: View, service: ServiceId) -> dict[str, int]:
-    """Return the number of tasks per node at the end of the simulated rollout."""
-    return dict(
-        Counter(node_name(view, task.node_id) for task in view.tasks_of_service(service) if task.node_id and is_live(task))
+    """Return the number of replicas per node at the end of the simulated rollout."""
+    placed = dict.fromkeys(
+        (task.slot, task.node_id) for task in view.tasks_of_service(service) if task.node_id and is_live(task)
     )
+    return dict(Counter(node_name(view, node_id) for _, node_id in placed))
