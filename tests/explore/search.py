@@ -131,6 +131,8 @@ class Search:
         """Return True if the enumeration tries these steps on this shape. Another seed spreads the pairs differently."""
         names = {step.name for step in steps}
         is_common = names <= set(RELEASE_OPERATIONS) if shape.is_generated else names.isdisjoint(RARE_OPERATIONS)
+        if shape.members and self.is_spread:  # the two forms share the pairs
+            return (zlib.crc32(repr(steps).encode()) + self.seed) % 2 == (shape.members == "group")
         if shape.is_usual:
             is_common = names <= USUAL_OPERATIONS
         if is_common or not self.is_spread or shape.name not in SHAPES:
