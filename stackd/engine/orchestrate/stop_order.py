@@ -52,6 +52,6 @@ def mark_waiting_stops(draft: Draft, dirty: Dirty) -> None:
         stopped = (one.id for one in draft.services_of_stack(stack) if one.stop is not None)
         dirty.mark(one for one in stopped if draft.ledger.running.count(one) or draft.ledger.underway.count(one))
     stacks = {one.stack for one in marked}
-    for task in draft.tasks_held_for_migrations():
+    for task in draft.tasks_with_held_eviction():
         if (service := draft.services.get(task.service_id)) is not None and service.stack in stacks:
             dirty.mark_slot(service.id, slot_key(task))

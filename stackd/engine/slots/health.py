@@ -86,7 +86,7 @@ class ServiceCondition(NamedTuple):
     why: str = ""
     task: Task | None = None
     wait: str = ""
-    """What the service's update waits for in addition."""
+    """The reason why the service's update waits in addition."""
 
     @property
     def message(self) -> str:

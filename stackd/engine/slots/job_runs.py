@@ -169,5 +169,5 @@ def wanted_completions(view: View, service: Service) -> int:
     """Return the number of completions that a job needs. A global job counts the eligible nodes and those already completed."""
     if service.settings.mode is ServiceMode.REPLICATED_JOB:
         return service.settings.replicas
-    finishing = (slot_key(task) for task in view.tasks_held_for_migrations() if task.service_id == service.id)
+    finishing = (slot_key(task) for task in view.tasks_with_held_eviction() if task.service_id == service.id)
     return len({*wanted_slots(view, service), *runs_of(view, service).completed, *finishing})

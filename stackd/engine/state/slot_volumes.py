@@ -69,17 +69,13 @@ def expand_recorded_templates(draft: Draft) -> None:
     for copy in recorded:
         holders = {one: with_slot(copy.name, one.service, one.slot) for one in copy.holders}
         # A stale record doesn't say whose old data its node has, so every replica must keep avoiding that node.
-        others = (
-            with_slot(copy.name, one.service, one.slot)
-            for other in recorded
-            for one in other.holders
-            if other.name == copy.name
-        )
-        if names := sorted({*holders.values()} or {*others}):
-            draft.delete(Volume, copy.key)
-        for name in names:
+        users = copy.holders or [holder for other in recorded if other.name == copy.name for holder in other.holders]
+        names = {with_slot(copy.name, one.service, one.slot) for one in users}
+        if names <= {copy.name}:
+            continue
+        draft.delete(Volume, copy.key)
+        for name in sorted(names):
             own = [holder for holder in holders if holders[holder] == name]
-            known = draft.volumes.get(f"{name}@{copy.node_id}") or replace(
-                copy, name=name, holders=(), backup=None, identity=None
-            )
+            blank = replace(copy, name=name, holders=(), backup=None, identity=None)
+            known = draft.volumes.get(blank.key) or blank
             draft.put(replace(known, holders=tuple(sorted({*known.holders, *own}, key=lambda one: (one.service, one.slot)))))

@@ -398,7 +398,7 @@ class View:
         """Return the outcomes of the services whose last change was rolled back."""
         return self._rows(ServiceOutcome, "outcome:rolled-back")
 
-    def tasks_held_for_migrations(self) -> list[Task]:
+    def tasks_with_held_eviction(self) -> list[Task]:
         return self._rows(Task, "held-evictions")
 
     def ingress_nodes(self) -> list[Node]:

@@ -1,4 +1,4 @@
-"""What `status`, `plan` and a drain say about the members of replicated systems (design/070). Read-only."""
+"""The problems and warnings about the members of replicated systems (design/070). Read-only."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def member_problems(view: View) -> Iterator[ProblemView]:
                 what=f"the update of {service.name} is {describe_wait(rollout.awaited)}",
                 next=f"bring the missing member back; {describe_override(view, service, len(rollout.awaited))}",
             )
-    for node_id in sorted({task.node_id for task in view.tasks_held_for_migrations()}):
+    for node_id in sorted({task.node_id for task in view.tasks_with_held_eviction()}):
         if awaited := awaited_by_drain(view, node_id):
             name = node_argument(view, node_id)
             command = f"stackd node update --availability drain --force {name}"
@@ -52,7 +52,7 @@ def member_problems(view: View) -> Iterator[ProblemView]:
 
 def awaited_by_drain(view: View, node_id: NodeId) -> tuple[str, ...]:
     """Return the names of the missing members for which tasks stay on a drained node."""
-    tasks = ((view.services.get(task.service_id), task) for task in view.tasks_held_for_migrations() if task.node_id == node_id)
+    tasks = ((view.services.get(task.service_id), task) for task in view.tasks_with_held_eviction() if task.node_id == node_id)
     return tuple(sorted({name for row, task in tasks if row for name in names_of(members_holding_eviction(view, row, task))}))
 
 

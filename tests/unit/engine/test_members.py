@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.errors import Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.hold_inputs import HoldCopy
@@ -15,6 +16,7 @@ from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import crash_outcomes, node_loss
 from stackd.manager.views.members import drain_warnings, member_problems, member_warnings
+from stackd.manager.volumes.backups import check_users_known
 from stackd.spec.stack import (
     ContainerSpec,
     Dependency,
@@ -284,3 +286,9 @@ def test_queued_update_does_not_hide_a_lost_member():
     db.crash(3)
     db.deploy(("db", spec, replace(wanted, depends_on=needs)), ("other", a_spec(), settings()))
     assert "stackd volume release data-3" in db.health("shop_db").message
+
+
+def test_older_node_is_not_asked_to_back_up_a_task_that_it_cannot_find():
+    db = Database("slots")
+    with pytest.raises(Refused, match="host1 runs an older stackd"):
+        check_users_known(db.view, db.view.volumes.get("data-1@node1"), "back up")
