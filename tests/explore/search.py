@@ -169,7 +169,7 @@ class _Walk:
             known = len(self._run.violations)
             try:
                 extend(argument)
-                self._advance(self._run.finish())
+                self._finish()
             except NotApplicable:
                 if len(self._run.violations) == known:
                     return
@@ -181,7 +181,19 @@ class _Walk:
 
         call_in_copy(branch)
 
+    def _finish(self):
+        """End the sequence with a corrected file. With rows, a copy of it first ends in the loss of all hosts."""
+        if self._steps[-1] == LOSS:
+            self._advance(self._run.settle(quiet_seconds=1))
+            return
+        if self._run.shape.has_rows and self._is_turn_for_loss():
+            self._advance(self._run.settle())
+            self._branch(self._perform, LOSS)
+        self._advance(self._run.finish())
+
     def _is_turn_for_loss(self):
+        if not self._search.is_spread or self._search.sample or len(self._steps) == 1:
+            return True
         return (zlib.crc32(repr(self._steps).encode()) + self._search.seed) % LOSS_SPREAD == 0
 
     def _perform(self, step):

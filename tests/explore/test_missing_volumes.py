@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from tests.explore.run import Step
-from tests.explore.search import replay, simulation
+from tests.explore.search import Search, replay, simulation
 from tests.explore.shapes import DEADLINE_SECONDS, SHAPES
 
 
@@ -74,3 +74,8 @@ def test_a_rebuild_gets_the_current_data_that_the_plan_has_promised(scenario):
     (*_, plan) = (line for line in trace if "rebuild_planned" in line)
     is_trial = scenario.endswith("by-hand rebuild-from-git")
     assert ("RestoredVolumeView" in plan, "GapKind.DATA" in plan) == (True, is_trial)
+
+
+def test_the_search_ends_a_sequence_with_rows_in_a_rebuild():
+    found = dict(Search(("new-leader",), depth=1).results(SHAPES["folder"]))
+    assert found == {"folder new-leader": {}, "folder new-leader lose-all": {}}
