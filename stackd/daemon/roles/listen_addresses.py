@@ -11,8 +11,12 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+import msgspec
+
 from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
 from stackd.base.errors import Refused
+from stackd.daemon.state.data_dir import DataDir, NodeMode
+from stackd.engine.state.values import NodeWarning
 
 ALL_INTERFACES = "0.0.0.0"
 """The default listen address. Managers serve other hosts, and certificates control access."""
@@ -85,6 +89,32 @@ def is_local_address(host: str) -> bool:
         except OSError:
             return False
     return True
+
+
+def remember_local_address(data_dir: DataDir) -> None:
+    """Record that the manager's advertise address is on this host, so that `address_warnings` can tell its loss from NAT."""
+    identity = data_dir.identity
+    if is_local_address(ManagerAddress.parse(identity.advertise).host):
+        data_dir.save(msgspec.structs.replace(identity, local_advertise=identity.advertise))
+
+
+def address_warnings(data_dir: DataDir) -> Iterator[NodeWarning]:
+    """Yield a warning if this node is a manager whose host has lost the address that it advertises."""
+    identity = data_dir.saved_identity
+    if identity is None or data_dir.mode is not NodeMode.MANAGER or identity.advertise != identity.local_advertise:
+        return
+    if is_local_address(host := ManagerAddress.parse(identity.advertise).host):
+        return
+    try:
+        present = _own_address()
+    except Refused:
+        present = "ADDRESS"
+    yield NodeWarning(
+        code="daemon.address.gone",
+        effect="other nodes and remote users may not reach this manager",
+        cause=f"it advertises {host}, which is no longer an address of its host",
+        hint=f"on the node, run `stackd service-unit install --advertise-addr {present}` with the daemon's other options",
+    )
 
 
 _HINT = "specify the address with --advertise-addr ADDRESS"

@@ -61,7 +61,13 @@ from stackd.daemon.roles.base import (
 )
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
 from stackd.daemon.roles.dashboard_relay import DashboardRelay, ManagerChannels
-from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
+from stackd.daemon.roles.listen_addresses import (
+    Addresses,
+    address_warnings,
+    is_local_address,
+    remember_local_address,
+    update_addresses,
+)
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.worker import WorkerRole
@@ -348,6 +354,7 @@ class Supervisor:
 
         network = None
         if self.data_dir.credentials is not None:
+            remember_local_address(self.data_dir)
             identity, membership = self.data_dir.identity, self._ensure_membership()
             address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
             network = ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
@@ -449,7 +456,8 @@ class Supervisor:
                     cache=self.data_dir.cache,
                     data_dir=self.data_dir.path,
                     monitor=HostMonitor(
-                        uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
+                        uses_docker=identity.executor == DOCKER,
+                        more_warnings=lambda: (*executor_warnings(self.options, identity), *address_warnings(self.data_dir)),
                     ),
                     access_log=self.data_dir.path / "access.log",
                     dashboard=dashboard,

@@ -38,6 +38,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     data_path_port: int = 0
     """The node's address for traffic between tasks, and the cluster's UDP port for it. Empty values select the defaults."""
     is_executor_explicit: bool = False
+    local_advertise: str = ""
+    """The last value of `advertise` that was an address of this host. One behind NAT never is."""
 
 
 def load_identity(data_dir: Path) -> Identity | None:
