@@ -415,6 +415,7 @@ class ClusterInfoView(View, frozen=True, kw_only=True):
     root_digest: str
     certificate_life_seconds: int
     rotation: RootRotationView | None
+    root_expires_at: str | None = None
 
 
 class UserView(View, frozen=True, kw_only=True):
@@ -422,7 +423,7 @@ class UserView(View, frozen=True, kw_only=True):
 
     `stacks` is None unless the user is limited to some stacks. Those stacks may serve the host names in `hosts`, mount the
     `allowed` host paths and, with `decrypts`, use SOPS-encrypted files. `issuer` and `claims` describe the OIDC tokens that may
-    log in as the user.
+    log in as the user. `expires_at` is the expiry of the user's latest certificate, if it is known.
     """
 
     name: str
@@ -434,6 +435,7 @@ class UserView(View, frozen=True, kw_only=True):
     decrypts: bool = False
     issuer: str = ""
     claims: dict[str, str] = msgspec.field(default_factory=dict)
+    expires_at: str | None = None
 
 
 class SubnetView(View, frozen=True, kw_only=True):

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime
+
+from stackd.base.time import SECOND, Instant
 
 _NUMBER = re.compile(r"(?<!\S)([45]\d\d)\b(?! ?ms)|\d+|\s+")
 
@@ -39,6 +42,11 @@ def format_short_duration(seconds: float) -> str:
     if whole < 3600:
         return f"{whole // 60}m{whole % 60}s"
     return f"{whole // 3600}h{whole % 3600 // 60}m"
+
+
+def describe_expiry(until: Instant, now: Instant) -> str:
+    """Return "expires on 2030-01-31" or "expired on 2030-01-31", in UTC."""
+    return f"{'expires' if until > now else 'expired'} on {datetime.fromtimestamp(until // SECOND, UTC).date()}"
 
 
 def describe_principal(principal: str) -> str:

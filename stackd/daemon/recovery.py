@@ -1,4 +1,4 @@
-"""Offline operations on a data directory: backup, restore, and forcing a new cluster after a permanent loss of quorum.
+"""Offline operations on a data directory: backup, restore, and recovery from a lost quorum or an expired root certificate.
 
 A restored node is a new node with its own ID and keys, and is the only manager of the cluster in the backup. If that cluster
 had a CA, the node gets a certificate from the same root, so that the existing nodes accept it.
@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import Refused
+from stackd.base.formatting import describe_expiry
 from stackd.base.ids import Entropy, NodeId, new_id
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import Instant
@@ -22,6 +23,8 @@ from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, choose_executor, docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import Addresses, resolve_addresses
+from stackd.daemon.state.ca_copy import CaCopy
+from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity
 from stackd.engine.admit import admit
@@ -33,13 +36,14 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.store import Store, Tables, encode_transaction
 from stackd.engine.state.values import Role
-from stackd.manager.auth.issuer import Issuer, roots_of
+from stackd.manager.auth.issuer import Issuer, with_extended_roots
 from stackd.manager.core.reply import accepted
 from stackd.raft.backup import BackupReader, content_of, open_backup, read_embedded_key_file, write_backup
 from stackd.raft.directory import DirectoryLock
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.restore import recover, restore
+from stackd.security.authority import roots_expiry
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -55,6 +59,7 @@ class RestoreResult:
     as_of: Instant
     stacks: int
     nodes: int
+    has_extended_root: bool
 
 
 def back_up(data_dir: Path, path: Path, unlock_key: str = "") -> None:
@@ -74,6 +79,24 @@ def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
     with _manager_at(data_dir) as directory:
         keys = directory.open_keys(unlock_key)
         recover(directory.log, keys.log, _first_membership(directory.identity))
+        return directory.identity
+
+
+def recover_root(data_dir: Path, unlock_key: str = "") -> Identity:
+    """Make the stopped manager in `data_dir` trust an extension of its expired root. At its next start it signs itself a
+    certificate, and as the leader it stores the extension (`manager.auth.expiries`).
+
+    Raises Refused with daemon.not_a_manager, cluster.authority.missing or cluster.root.valid, or errors from opening the keys.
+    """
+    with _manager_at(data_dir) as directory:
+        clock, sealer = SystemClock(), directory.open_keys(unlock_key).cluster.sealer(Purpose.AUTHORITY)
+        issuer = Issuer(CaCopy(data_dir).load, sealer, clock)
+        if (roots := issuer.extended_roots()) == issuer.roots:
+            message = f"nothing to recover: the root certificate {describe_expiry(roots_expiry(roots), clock.now())}"
+            raise Refused(
+                "cluster.root.valid", message, hint="to replace it, start the daemon and run `stackd cluster ca rotate`"
+            )
+        Credentials.load(data_dir).trust(roots)
         return directory.identity
 
 
@@ -101,7 +124,8 @@ def restore_node(
         except BaseException:
             directory.reset()
             raise
-        return RestoreResult(identity, view.now, len(view.stacks), len(view.nodes))
+        has_expired = view.authority is not None and roots_expiry(view.authority.root_pem) <= SystemClock().now()
+        return RestoreResult(identity, view.now, len(view.stacks), len(view.nodes), has_expired)
 
 
 def _write_manager_state(
@@ -119,9 +143,11 @@ def _write_manager_state(
         directory.save(identity)
     else:
         clock, key = SystemClock(), NodeKey.create()
-        issuer = Issuer(lambda: authority, keys.cluster.sealer(Purpose.AUTHORITY), clock)
+        sealer = keys.cluster.sealer(Purpose.AUTHORITY)
+        roots = Issuer(lambda: authority, sealer, clock).extended_roots()
+        issuer = Issuer(lambda: with_extended_roots(authority, roots, clock.now()), sealer, clock)
         certificate = issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
-        directory.save_membership(identity, certificate, key, roots_of(authority), clock.now())
+        directory.save_membership(identity, certificate, key, roots, clock.now())
     entry = restore_entry(view, SystemClock().now(), random.SystemRandom())
     raft_address = addresses.advertise.consensus if addresses is not None else ""
     restore(

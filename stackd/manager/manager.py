@@ -18,6 +18,7 @@ from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.auth.autolock import Autolock, KeyFile
+from stackd.manager.auth.expiries import ExpiryRecorder
 from stackd.manager.auth.issuer import Issuer
 from stackd.manager.auth.root_rotation import RootRotationReconciler
 from stackd.manager.cluster.backup_scheduler import ClusterBackupScheduler
@@ -72,6 +73,8 @@ class ManagerDeps:
     consensus: consensus.Cluster
     cluster_key: RootKey
     key_file: KeyFile
+    trusted_roots: Callable[[], bytes] = bytes
+    """Returns the root certificates on this node's disk, if it has any."""
 
 
 class Manager:
@@ -111,7 +114,8 @@ class Manager:
         )
         self.planner = SourcePlanner(writer, key, tags or TagResolver(self._view), previews, asyncio.to_thread)
         self.issuer = Issuer(lambda: writer.view.authority, sealer, clock)
-        self.access = Authorizer(self._view, clock.now)
+        expiries = ExpiryRecorder(writer, clock, deps.trusted_roots)
+        self.access = Authorizer(self._view, clock.now, expiries.notice)
         self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers)
         self.autolock = Autolock(self._view, sealer, deps.key_file, lambda: members.log_end)
         states = StateBackupReader(writer, members, key.sealer(Purpose.BACKUP), deps.key_file.copy)
@@ -135,6 +139,7 @@ class Manager:
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
+            expiries.controller,
             clock_watch(writer, clock),
             drift_watch(writer, key),
             sender.controller,

@@ -14,6 +14,7 @@ import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -22,8 +23,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from stackd.base.errors import StackdError
+from stackd.base.formatting import describe_expiry
 from stackd.base.ids import NodeId
-from stackd.base.time import DAY, HOUR, Duration, Instant
+from stackd.base.time import DAY, HOUR, SECOND, Duration, Instant
 from stackd.engine.state.values import Role
 from stackd.security.identity import Identity, NodeIdentity, NodeKey, subject_of, verify_certificate
 from stackd.security.tokens import base36_digest
@@ -36,6 +38,11 @@ MIN_LIFE_NS = Duration(HOUR)
 MIN_ROOT_LIFE_NS = Duration(365 * DAY)
 BACKDATED_NS = Duration(HOUR)
 """Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued one."""
+
+EXTENSION_NS = Duration(30 * DAY)
+"""How long a recovered root is valid: long enough to reach every node and rotate it."""
+
+RECOVER_HINT = "if the clock is right, stop the daemon of each manager and run `stackd cluster ca recover` there"
 
 _USABLE_ROOT_HINT = "use a root certificate without path length or name constraints; `openssl req -x509` creates one"
 
@@ -69,12 +76,7 @@ class RootCertificate:
         """Return the root in `pems` that matches a join token's digest. Raises StackdError("security.root.other") if none
         does.
         """
-        try:
-            certificates = x509.load_pem_x509_certificates(pems)
-        except ValueError as exc:
-            raise StackdError("security.root.damaged", f"cannot parse the root certificate: {exc}") from exc
-        for certificate in certificates:
-            root = cls(certificate.public_bytes(serialization.Encoding.PEM))
+        for root in split_roots(pems):
             if hmac.compare_digest(root.digest, digest):
                 return root
         raise StackdError(
@@ -89,6 +91,10 @@ class RootCertificate:
         return base36_digest(
             hashlib.sha256(_parse_single_certificate(self.pem).public_bytes(serialization.Encoding.DER)).digest()
         )
+
+    @property
+    def until(self) -> Instant:
+        return Instant(int(_parse_single_certificate(self.pem).not_valid_after_utc.timestamp()) * SECOND)
 
     @property
     def public_key_id(self) -> str:
@@ -181,8 +187,9 @@ class CertificateAuthority:
         cross-signed root follows it as an intermediate.
 
         The certificate never outlives the root. `places` are additional IP addresses and DNS names under which the node acts as
-        a server. Raises StackdError("security.request.bad").
+        a server. Raises StackdError with security.request.bad or security.root.expired.
         """
+        check_unexpired(self.root.pem, now)
         request = _parse_verified_request(request_pem)
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in identity.server_names]
         names += map(_subject_alt_name, places)
@@ -219,6 +226,55 @@ class CertificateAuthority:
         builder = builder.add_extension(_authority_key_identifier(self._certificate), critical=False)
         cross_signed = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
         return CertificateAuthority(new.root, new._key, cross_signed)
+
+    def extended_root(self, now: Instant) -> RootCertificate:
+        """Sign the root again with a later expiry, and otherwise unchanged. This revives no certificate, because none outlives
+        the root that it was issued under.
+        """
+        old = self._certificate
+        builder = (
+            x509.CertificateBuilder()
+            .subject_name(old.subject)
+            .issuer_name(old.subject)
+            .public_key(self._key.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(old.not_valid_before_utc)  # a node's expired certificate is verified as of its last second
+            .not_valid_after(_utc(Instant(now + EXTENSION_NS)))
+        )
+        for extension in old.extensions:
+            if not isinstance(extension.value, x509.AuthorityKeyIdentifier):  # may name the old serial number
+                builder = builder.add_extension(extension.value, extension.critical)
+        return RootCertificate(builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+
+
+def split_roots(pems: bytes) -> list[RootCertificate]:
+    """Return the certificates of a PEM bundle. Raises StackdError("security.root.damaged")."""
+    try:
+        certificates = x509.load_pem_x509_certificates(pems)
+    except ValueError as exc:
+        raise StackdError("security.root.damaged", f"cannot parse the root certificate: {exc}") from exc
+    return [RootCertificate(one.public_bytes(serialization.Encoding.PEM)) for one in certificates]
+
+
+@lru_cache(8)
+def roots_expiry(pems: bytes) -> Instant:
+    """Return the time from which none of the roots is valid."""
+    return max(root.until for root in split_roots(pems))
+
+
+def check_unexpired(pems: bytes, now: Instant) -> None:
+    """Raise StackdError("security.root.expired") unless one of the roots is still valid."""
+    if (until := roots_expiry(pems)) <= now:
+        message = f"the cluster's root certificate {describe_expiry(until, now)}"
+        raise StackdError("security.root.expired", message, hint=RECOVER_HINT)
+
+
+def prefer_extended(pems: bytes, known: bytes) -> bytes:
+    """Replace each root in `pems` by a certificate in `known` that has the same key and lasts longer. No key is added."""
+    for root in split_roots(pems):
+        versions = [root, *(one for one in split_roots(known) if one.public_key_id == root.public_key_id)]
+        pems = pems.replace(root.pem, max(versions, key=lambda one: one.until).pem)
+    return pems
 
 
 def key_id(key: ec.EllipticCurvePublicKey) -> str:

@@ -37,11 +37,12 @@ def is_private_name(host: str) -> bool:
     return host.rpartition(".")[2] in PRIVATE_TLDS
 
 
-def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
+def new_root(cluster: str, now: Instant, former_key: bytes = b"") -> tuple[bytes, bytes]:
     """Create the root certificate and private key, both as PEM, of the CA that issues HTTPS certificates for private host names
-    such as `app.localhost`.
+    such as `app.localhost`. A renewal keeps `former_key`, so that clients who trust the former root need no change until
+    that expires.
     """
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = _load_key(former_key) if former_key else ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"stackd names of cluster {cluster[:12]}")])
     builder = (
         _builder(name, name, key.public_key(), now, ROOT_LIFE_NS)
@@ -55,11 +56,7 @@ def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
 
 def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[bytes, bytes]:
     """Issue a certificate for `host`, and return it with its key as PEM. Raises StackdError("security.root.key_damaged")."""
-    root, signer = x509.load_pem_x509_certificate(root_pem), serialization.load_pem_private_key(root_key, None)
-    if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise StackdError(
-            "security.root.key_damaged", "the private key of the cluster's internal CA is not an elliptic-curve key"
-        )
+    root, signer = x509.load_pem_x509_certificate(root_pem), _load_key(root_key)
     key = ec.generate_private_key(ec.SECP256R1())
     identifier = bytes.fromhex(key_id(signer.public_key()))
     builder = (
@@ -91,6 +88,15 @@ def certificate_expiry(pem: bytes) -> Instant:
     if key.public_key().public_bytes(_PEM, form) != chain[0].public_key().public_bytes(_PEM, form):
         raise StackdError("security.chain.bad", "the private key does not match the first certificate")
     return Instant(int(chain[0].not_valid_after_utc.timestamp()) * SECOND)
+
+
+def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    key = serialization.load_pem_private_key(pem, None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise StackdError(
+            "security.root.key_damaged", "the private key of the cluster's internal CA is not an elliptic-curve key"
+        )
+    return key
 
 
 def _builder(

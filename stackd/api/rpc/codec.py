@@ -19,6 +19,9 @@ from stackd.base.truncation import truncate_middle
 CONTROL_SERVICE = "stackd.v1.Control"
 DISPATCHER_SERVICE = "stackd.v1.Dispatcher"
 
+MANAGERS_KEY = "stackd-managers-bin"
+"""Trailing metadata of a manager's successful response: the addresses of all managers, separated by spaces."""
+
 FAILURE_KEY = "stackd-failure-bin"
 """Key of the gRPC trailing metadata that carries an encoded error. gRPC allows binary values only under keys that end in
 `-bin`.

@@ -22,6 +22,7 @@ from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.rpc.router import RpcRouter
+from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 
 log = logging.getLogger(__name__)
@@ -80,13 +81,15 @@ def grpc_handlers(
     calls_for: RouterLookup,
     caller_of: Callable[[Any], Caller],
     room: Callable[[AnyMethod], AbstractContextManager[None]] = lambda _method: nullcontext(),
+    managers: Callable[[], Iterable[ManagerAddress]] = tuple,
 ) -> tuple[Any, ...]:
     """Return generic gRPC handlers for these methods. `caller_of` authenticates the caller from the gRPC context, or raises.
-    Each streaming call runs inside the context manager that `room` returns, which can limit their number.
+    Each streaming call runs inside the context manager that `room` returns, which can limit their number. Unary responses
+    name the `managers`, which keeps contexts up to date.
     """
     services: dict[str, dict[str, Any]] = {}
     for method in methods:
-        services.setdefault(method.service, {})[method.name] = _rpc(method, calls_for, caller_of, room)
+        services.setdefault(method.service, {})[method.name] = _rpc(method, calls_for, caller_of, room, managers)
     return tuple(grpc.method_handlers_generic_handler(f"stackd.v1.{name}", rpcs) for name, rpcs in services.items())
 
 
@@ -118,10 +121,14 @@ def _rpc(
     calls_for: RouterLookup,
     caller_of: Callable[[Any], Caller],
     room: Callable[[AnyMethod], AbstractContextManager[None]],
+    managers: Callable[[], Iterable[ManagerAddress]],
 ) -> Any:
     async def unary(payload: bytes, context: Any) -> bytes:
         try:
-            return await calls_for(method).answer(method, payload, lambda: caller_of(context))
+            response = await calls_for(method).answer(method, payload, lambda: caller_of(context))
+            if addresses := " ".join(map(str, managers())):
+                context.set_trailing_metadata(((codec.MANAGERS_KEY, addresses.encode()),))
+            return response
         except Exception as exc:
             failure = _failure(method, exc)
         await _abort(context, failure)

@@ -117,6 +117,7 @@ def ca_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
     rotation = info.rotation
     return {
         "Root digest": info.root_digest,
+        "Root expires": (info.root_expires_at or "")[:10],
         "Certificates": _certificate_lifetime(info),
         "New root": f"{rotation.digest}, since {ago(rotation.started_at, now)}" if rotation else "",
         "Pending": f"{count(len(rotation.behind), 'node')}: {', '.join(rotation.behind)}" if rotation else "",

@@ -19,11 +19,12 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.join_protocol import RenewalRequest, renew_expired
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import Entropy
-from stackd.base.time import SECOND, Clock, Instant
+from stackd.base.time import MINUTE, SECOND, Clock, Instant
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.values import NodeCertificate
+from stackd.security.authority import check_unexpired
 from stackd.security.identity import NodeKey, renew_at, retry_after
 from stackd.util.retry import wait_event
 
@@ -38,6 +39,9 @@ EXPIRED_SECONDS = 15.0
 """Maximum retry interval once the certificate has expired. The node is cut off until it renews, and the managers may return at
 any moment. A thousand nodes retrying at this rate cost the managers half a CPU.
 """
+
+MIN_INTERVAL_NS = 5 * MINUTE
+"""Minimum time between renewals by age. In the root's last hour, a new certificate is already due when it is issued."""
 
 
 class CertificateRenewer:
@@ -63,6 +67,7 @@ class CertificateRenewer:
         self._renewed = renewed
         self._renew_alone = renew_alone
         self._requested_at: Instant | None = None
+        self._earliest = Instant(0)
         self._changed = asyncio.Event()
         self._seed = entropy.getrandbits(32)
 
@@ -102,7 +107,7 @@ class CertificateRenewer:
     @property
     def due(self) -> Instant:
         """Return the time at which the node's certificate is next due for renewal."""
-        by_age = renew_at(self._credentials.presented, self._seed)
+        by_age = max(renew_at(self._credentials.presented, self._seed), self._earliest)
         return by_age if self._requested_at is None else min(by_age, self._requested_at)
 
     def _retry_delay(self, failures: int) -> int:
@@ -125,6 +130,7 @@ class CertificateRenewer:
             response = await self._manager_client.call(RENEW, RenewRequest(request=key.request()))
             self._install(response.certificate, key, response.roots, response.managers)
         self._requested_at = None
+        self._earliest = Instant(self._clock.now() + MIN_INTERVAL_NS)
         log.info("certificate renewed: role=%s", self._credentials.presented.node.role)
         self._renewed()
 
@@ -135,6 +141,7 @@ class CertificateRenewer:
         """Renew the node's expired certificate through a manager's port for joining nodes, which needs no valid certificate. If
         no manager responds and this node has the CA key, sign it locally. Raises StackdError if both fail.
         """
+        check_unexpired(self._credentials.material().roots, self._clock.now())
         try:
             await self._renew_over_join_port()
         except Refused:

@@ -35,6 +35,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SteadyClock
 from stackd.content.fetcher import ContentFetcher
+from stackd.daemon.clock import SystemClock
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
@@ -71,6 +72,7 @@ from stackd.raft.member import ClusterMember
 from stackd.raft.membership import decode_membership
 from stackd.raft.peers import Hello
 from stackd.raft.transport import TlsPeers
+from stackd.security.authority import check_unexpired
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
 from stackd.security.tls import mutual_context
@@ -152,6 +154,8 @@ class ManagerRole:
         except Unavailable:
             if self._network is not None and self._network.reach.is_removed:
                 raise REMOVED from None
+            if self._network is not None:
+                check_unexpired(self._network.credentials.material().roots, SystemClock().now())
             raise
         if address is None and not self.manager.writer.is_leader:
             raise Unavailable(
@@ -234,7 +238,9 @@ class ManagerRole:
         material, address = network.credentials.material, network.listen
         methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, RELAY_DASHBOARD)
         handlers = (
-            *grpc_handlers(methods, lambda _: self.calls, by_certificate(manager.access.identify)),
+            *grpc_handlers(
+                methods, lambda _: self.calls, by_certificate(manager.access.identify), managers=manager.managers.addresses
+            ),
             dispatcher_handlers(self.serve_agent),
         )
         async with AsyncExitStack() as listeners:
@@ -277,6 +283,7 @@ async def run_manager(
             consensus=member,
             cluster_key=keys.cluster,
             key_file=keys,
+            trusted_roots=lambda: network.credentials.material().roots if network is not None else b"",
         )
         source_controller = SourceController(controls.options, deps.node_id, keys.cluster, clock)
         tag_lookup = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)

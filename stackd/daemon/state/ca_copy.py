@@ -18,7 +18,7 @@ from stackd.base.time import Clock
 from stackd.daemon.state.credentials import DIRECTORY, Credentials, write_private
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Changes
-from stackd.manager.auth.issuer import Issuer, roots_of
+from stackd.manager.auth.issuer import Issuer, roots_of, with_extended_roots
 from stackd.manager.core.writer import Writer
 from stackd.raft.sealing import Sealer
 from stackd.security.identity import NodeKey
@@ -69,6 +69,7 @@ def renew_with_ca_copy(credentials: Credentials, authority: CertificateAuthority
     CA's private key. Raises signing errors, and StackdError("daemon.credentials.not_written").
     """
     key, node = NodeKey.create(), credentials.presented.node
+    authority = with_extended_roots(authority, credentials.material().roots, clock.now())
     certificate = Issuer(lambda: authority, sealer, clock).issue_node(key.request(), node.node_id, node.role)
     credentials.trust(roots_of(authority))
     credentials.renew(certificate, key, clock.now())

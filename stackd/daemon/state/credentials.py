@@ -15,6 +15,7 @@ from pathlib import Path
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
+from stackd.security.authority import prefer_extended
 from stackd.security.identity import CertificateInfo, NodeKey, read_certificate, verify_certificate
 from stackd.security.keyfile import REPLACE_NODE_HINT
 from stackd.security.tls import client_context
@@ -112,6 +113,7 @@ class Credentials:
         """Replace the trusted CA roots, and return True if they changed. Open connections are unaffected. Raises
         StackdError("daemon.credentials.not_written").
         """
+        roots = prefer_extended(roots, self._material.roots)  # after a recovery, the leader briefly sends the expired root
         if roots == self._material.roots:
             return False
         try:

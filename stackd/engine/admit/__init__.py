@@ -21,7 +21,7 @@ from stackd.engine.admit.commands.backups import (
     resume_backups,
     set_backup_target,
 )
-from stackd.engine.admit.commands.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
+from stackd.engine.admit.commands.ca import create_authority, extend_roots, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.candidates import report_definitions, report_stack_problem
 from stackd.engine.admit.commands.certificates import put_certificates
@@ -75,7 +75,7 @@ from stackd.engine.admit.commands.sources import (
     suspend_source,
 )
 from stackd.engine.admit.commands.stops import set_stopped
-from stackd.engine.admit.commands.users import put_user, remove_user
+from stackd.engine.admit.commands.users import put_user, record_certificate, remove_user
 from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.admit.data_inputs import (
     ReportClusterRestore,
@@ -88,6 +88,7 @@ from stackd.engine.admit.data_inputs import (
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.default_executor import with_default_executors
+from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
 from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
@@ -379,6 +380,10 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return rotate_root(draft, given)
         case FinishRootRotation():
             return finish_root_rotation(draft, given)
+        case ReportExtendedRoots():
+            return extend_roots(draft, given)
+        case ReportUserCertificate():
+            return record_certificate(draft, given)
         case ChangeEnvironmentKey():
             return change_environment_key(draft, given)
         case AddFileKey():

@@ -24,6 +24,7 @@ from stackd.engine.admit.data_inputs import (
     ReportUpkeep,
 )
 from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
+from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
 from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
@@ -813,6 +814,8 @@ Input = (
     | RotateToken
     | RotateRoot
     | FinishRootRotation
+    | ReportExtendedRoots
+    | ReportUserCertificate
     | AddFileKey
     | AddRecoveryKey
     | BindNode
@@ -851,6 +854,8 @@ OBSERVATIONS = (
     ReportTasks,
     ReportNode,
     ReportClock,
+    ReportExtendedRoots,
+    ReportUserCertificate,
     RegisterNode,
     ReportManagers,
     ReportSource,

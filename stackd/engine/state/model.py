@@ -45,6 +45,7 @@ from stackd.engine.state.stops import DataAtStop, Stop
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.time_jumps import TimeJump
+from stackd.engine.state.user_certificates import UserCertificate
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -706,6 +707,8 @@ class User(Record, tag="user"):
     """
     limit: Annotated[StackLimit | None, since(6)] = None
     oidc: Annotated[OidcBinding | None, since(6)] = None
+    certificate: Annotated[UserCertificate | None, since(8)] = None
+    """The latest certificate. It only serves to announce the expiry, and grants nothing."""
 
     @property
     def key(self) -> str:
@@ -754,6 +757,8 @@ class Certificate(Record, tag="certificate"):
     until: Instant
     directory: Annotated[str, since(8)] = ""
     """The ACME server that issued it, if that is known."""
+    former_until: Annotated[Instant, since(8)] = Instant(0)
+    """For a renewed root, the expiry of the earlier one, which clients may still have in their trust stores."""
 
     @property
     def key(self) -> str:

@@ -19,6 +19,7 @@ MIN_JUMP = Duration(10 * MINUTE)
 
 CALENDAR_TIMES = frozenset(
     {
+        "Certificate.former_until",
         "Certificate.issued_at",
         "Certificate.renew_at",
         "Certificate.until",
@@ -26,6 +27,7 @@ CALENDAR_TIMES = frozenset(
         "Preview.expires_at",
         "SignIn.not_after",
         "Suspension.until",
+        "UserCertificate.until",
     }
 )
 """The stored times that a rewind leaves alone, because they are written in a certificate or were promised to a user."""

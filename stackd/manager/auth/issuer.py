@@ -20,7 +20,7 @@ from stackd.engine.state.values import Role, RootRotation, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.auth.revocation import generation_of
 from stackd.raft.sealing import Sealer
-from stackd.security.authority import NODE_LIFE_NS, RootCertificate
+from stackd.security.authority import NODE_LIFE_NS, RootCertificate, check_unexpired, prefer_extended, roots_expiry
 from stackd.security.authority import CertificateAuthority as Signer
 from stackd.security.identity import NodeIdentity, UserIdentity
 from stackd.security.tokens import JoinSecrets, JoinToken, new_secret
@@ -48,8 +48,8 @@ class Issuer:
         self._row = row
         self._sealer = sealer
         self._clock = clock
-        self._signer: tuple[bytes, Signer] | None = None
-        """The last decrypted CA signer and its encrypted key. Cached because decrypting costs more than signing."""
+        self._signer: tuple[tuple[bytes, bytes], Signer] | None = None
+        """The last decrypted CA signer and its certificates. Cached because decrypting costs more than signing."""
 
     @property
     def row(self) -> CertificateAuthority:
@@ -136,6 +136,7 @@ class Issuer:
         Raises the errors of parsing the root, or Refused("cluster.root.same") if it is the current root.
         """
         row, now = self.row, self._clock.now()
+        check_unexpired(row.root_pem, now)
         new = _given_or_new(root, key, now)
         if new.root.public_key_id == row.issuer:
             raise Refused("cluster.root.same", "the cluster already uses this root certificate")
@@ -146,6 +147,17 @@ class Issuer:
             crossed_pem=crossed.intermediate,
             issuer=new.root.public_key_id,
             started_at=now,
+        )
+
+    def extended_roots(self) -> bytes:
+        """Return `roots`, with each expired one signed again. Only commands that hold a manager's files may call this."""
+        row, now = self.row, self._clock.now()
+        return b"".join(
+            one.root_pem
+            if roots_expiry(one.root_pem) > now
+            else self._load(one.root_pem, one.sealed_key, one.issuer, b"").extended_root(now).pem
+            for one in (row, row.rotation)
+            if one is not None
         )
 
     def _current_signer(self, row: CertificateAuthority) -> Signer:
@@ -162,9 +174,9 @@ class Issuer:
                 "cannot sign certificates: the cluster does not have the private key of its root certificate",
                 hint="run `stackd cluster ca rotate` to replace the root",
             )
-        if self._signer is None or self._signer[0] != sealed_key or self._signer[1].intermediate != crossed:
+        if self._signer is None or self._signer[0] != (root, crossed):
             key = self._sealer.open(sealed_key, _ROOT_KEY + issuer.encode())
-            self._signer = sealed_key, Signer.load(RootCertificate(root), key, crossed)
+            self._signer = (root, crossed), Signer.load(RootCertificate(root), key, crossed)
         return self._signer[1]
 
     def _secrets(self, row: CertificateAuthority) -> JoinSecrets:
@@ -201,6 +213,16 @@ def check_root(root: bytes, key: bytes, now: Instant) -> None:
 def roots_of(row: CertificateAuthority) -> bytes:
     """Return the trusted root certificates (PEM) of a CA record: the current one, followed by the new one during a rotation."""
     return row.root_pem + (row.rotation.root_pem if row.rotation is not None else b"")
+
+
+def with_extended_roots(row: CertificateAuthority, trusted: bytes, now: Instant) -> CertificateAuthority:
+    """Replace the expired roots of a CA record by their extensions among the roots that this manager trusts."""
+
+    def extend(pem: bytes) -> bytes:
+        return prefer_extended(pem, trusted) if trusted and roots_expiry(pem) <= now else pem
+
+    rotation = row.rotation and msgspec.structs.replace(row.rotation, root_pem=extend(row.rotation.root_pem))
+    return msgspec.structs.replace(row, root_pem=extend(row.root_pem), rotation=rotation)
 
 
 def effective_role(view: View, node_id: NodeId) -> Role | None:

@@ -20,6 +20,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
 from stackd.base.time import DAY, SECOND, Duration
+from stackd.engine.admit.expiry_inputs import ReportUserCertificate
 from stackd.engine.admit.inputs import (
     Input,
     LeaveCluster,
@@ -34,10 +35,12 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.declared_entries import unbound_nodes
 from stackd.engine.state.model import Source
+from stackd.engine.state.user_certificates import DEFAULT_LIFE_NS, UserCertificate
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import PrincipalKind, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import views
+from stackd.manager.auth.expiries import stores_user_certificates
 from stackd.manager.auth.issuer import Issuer, effective_role
 from stackd.manager.auth.revocation import generation_of
 from stackd.manager.cluster.role_manager import check_demotion
@@ -48,11 +51,9 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.raft.consensus import Cluster
 from stackd.security.authority import RootCertificate
+from stackd.security.identity import read_certificate
 
 log = logging.getLogger(__name__)
-
-USER_CERTIFICATE_LIFETIME = Duration(365 * DAY)
-"""Default lifetime of a user certificate. Removing the user revokes it at any time."""
 
 
 class UnlockKeys(Protocol):
@@ -195,13 +196,18 @@ class ClusterHandlers:
     async def _issue_certificate(
         self, request: cluster.IssueUserRequest, caller: Caller, limit: StackLimit | None
     ) -> cluster.IssuedUser:
-        life = Duration(request.life_seconds * SECOND) or USER_CERTIFICATE_LIFETIME
+        life = Duration(request.life_seconds * SECOND) or DEFAULT_LIFE_NS
         sign = partial(self._issuer.issue_user, request.request, request.name, request.role, life, is_limited=limit is not None)
         sign()  # a request that can't be signed must fail before the user changes
         await self._execute(PutUser(name=request.name, role=request.role, principal=caller.principal, limit=limit))
         if (user := self._view.users.get(request.name)) is None:
             raise Refused("cluster.user.unknown", f'cannot issue a certificate: user "{request.name}" has just been removed')
         certificate = sign(generation_of(user))
+        is_temporary = life <= DAY and user.certificate is not None and user.certificate.life_ns > DAY
+        if stores_user_certificates(self._view) and not is_temporary:
+            issued = read_certificate(certificate)
+            latest = UserCertificate(until=issued.not_after, life_ns=life, issuer=issued.issuer_key)
+            await self._execute(ReportUserCertificate(name=user.name, version=user.version, certificate=latest))
         return cluster.IssuedUser(certificate=certificate, roots=self._issuer.roots, managers=self._addresses())
 
     @handles(cluster.USERS)

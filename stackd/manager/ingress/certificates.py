@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
+from stackd.base.levels import downgrade
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.host_certificates import covering_wildcard, is_near_expiry
@@ -138,9 +139,7 @@ class CertificateReconciler:
         """
         root = view.certificates.get(ROOT)
         if root is None or _is_due(view, ROOT, now):
-            cluster = view.cluster.id if view.cluster is not None else ""
-            chain, key = await self._off_loop(internal_ca.new_root, cluster, now)
-            root = self._sealed(ROOT, chain, key, now)
+            root = await self._next_root(view, root, now)
             await self._submit(PutCertificates(certificates=(root,)))
         key = self._sealer.open_blob(root.sealed_key, sealing_label(ROOT))
         for first in range(0, len(hosts), CERTIFICATES_PER_ENTRY):
@@ -148,6 +147,16 @@ class CertificateReconciler:
             pairs: list[tuple[bytes, bytes]] = await self._off_loop(_issued, root.chain, key, some, now)
             made = tuple(self._sealed(host, *pair, now) for host, pair in zip(some, pairs, strict=True))
             await self._submit(PutCertificates(certificates=made))
+
+    async def _next_root(self, view: View, former: Certificate | None, now: Instant) -> Certificate:
+        """Create the root for private host names, or renew `former` with the same key."""
+        assert view.cluster is not None
+        key = self._sealer.open_blob(former.sealed_key, sealing_label(ROOT)) if former is not None else b""
+        chain, key = await self._off_loop(internal_ca.new_root, view.cluster.id, now, key)
+        root = self._sealed(ROOT, chain, key, now)
+        if former is not None:
+            root = replace(root, former_until=former.former_until if former.former_until > now else former.until)
+        return downgrade(root, view.cluster.feature_level)
 
     def _sealed(self, host: str, chain: bytes, key: bytes, now: Instant) -> Certificate:
         """Build a certificate record with an encrypted private key, due for renewal when a third of its lifetime remains."""

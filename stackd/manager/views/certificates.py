@@ -1,4 +1,4 @@
-"""Problems of certificates: those of host names and nodes that are about to expire, and orders that fail."""
+"""Problems of certificates: roots and those of host names and nodes that are about to expire, and orders that fail."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import msgspec
 
 from stackd.api.views import ProblemView, rfc3339
-from stackd.base.time import HOUR, Instant
+from stackd.base.formatting import describe_expiry
+from stackd.base.time import DAY, HOUR, Instant
 from stackd.engine.state.host_certificates import is_near_expiry, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import dashboard_host, routes_of
@@ -15,11 +16,18 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
+from stackd.security.authority import RECOVER_HINT, roots_expiry
+from stackd.security.internal_ca import is_private_name
 
 SECRET_WARNING_NS, SECRET_PROBLEM_NS = 21 * 24 * HOUR, 7 * 24 * HOUR
 """Times before expiry at which a user-supplied certificate is reported: first as a warning, then as a problem that needs
 action.
 """
+
+ROOT_WARNING_NS, ROOT_PROBLEM_NS = 90 * DAY, 30 * DAY
+
+TRUST_NOTICE_NS = 30 * DAY
+"""How long before and after its expiry the former root for private names is reported. stackd can't see who still trusts it."""
 
 NODE_LIFETIME_LEFT = 0.1
 """Share of a node certificate's lifetime below which its renewal is overdue."""
@@ -27,9 +35,47 @@ NODE_LIFETIME_LEFT = 0.1
 
 def certificate_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield a problem for each certificate that is near its expiry or cannot be obtained."""
+    yield from _root_problems(view, now)
+    yield from _trust_problems(view, now)
     yield from _host_name_problems(view, now)
     yield from _secret_problems(view, now)
     yield from _node_problems(view, now)
+
+
+def _root_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    if view.authority is None or (until := roots_expiry(view.authority.root_pem)) - now > ROOT_WARNING_NS:
+        return
+    if (rotation := view.authority.rotation) is not None and roots_expiry(rotation.root_pem) > now:
+        then = "start or remove the nodes that its rotation is waiting for; `stackd cluster ca info` lists them"
+    elif until > now:
+        then = "run `stackd cluster ca rotate`, then issue the users' contexts and tokens again"
+    else:
+        then = RECOVER_HINT
+    is_urgent = until - now <= ROOT_PROBLEM_NS
+    yield ProblemView(
+        level=ACT if is_urgent else KNOW,
+        kind="certificate",
+        subject="root certificate",
+        what=f"the cluster's root certificate {describe_expiry(until, now)}",
+        effect="without a valid root, nodes and remote users cannot connect",
+        next=then,
+        remind_daily=is_urgent,
+    )
+
+
+def _trust_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    root = view.certificates.get("")
+    if root is None or not root.former_until or abs(root.former_until - now) > TRUST_NOTICE_NS:
+        return
+    if any(map(is_private_name, view.certificates)):
+        yield ProblemView(
+            level=KNOW,
+            kind="certificate",
+            subject="root for local names",
+            what=f"the former root certificate for .internal, .test and .localhost {describe_expiry(root.former_until, now)}",
+            effect="after that, clients that trust only the former root refuse these names",
+            next=f"run `sudo stackd trust` on each machine that last ran it before {(rfc3339(root.issued_at) or '')[:10]}",
+        )
 
 
 def _host_name_problems(view: View, now: Instant) -> Iterator[ProblemView]:
@@ -52,10 +98,10 @@ def _host_name_problem(
     if certificate is None:
         what, effect = f"{host} has no certificate", "it is served over HTTP only"
     elif is_urgent:
-        what = f"the certificate of {host} {_expiry(certificate.until, now)}"
+        what = f"the certificate of {host} {describe_expiry(certificate.until, now)}"
         effect = "HTTPS still works" if certificate.until > now else "clients refuse to connect over HTTPS"
     else:
-        what, effect = f"the certificate of {host} could not be renewed", f"it {_expiry(certificate.until, now)}"
+        what, effect = f"the certificate of {host} could not be renewed", f"it {describe_expiry(certificate.until, now)}"
     return ProblemView(
         level=ACT if is_urgent else KNOW,
         kind="certificate",
@@ -79,7 +125,7 @@ def _secret_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 kind="certificate",
                 subject=name,
                 stack=secret.stack,
-                what=f"the certificate in the secret {name} {_expiry(until, now)}",
+                what=f"the certificate in the secret {name} {describe_expiry(until, now)}",
                 why="stackd does not renew certificates from secrets",
                 next="put a new certificate and its key into the secret",
                 remind_daily=is_urgent,
@@ -90,18 +136,16 @@ def _node_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     if view.authority is None:
         return
     for status in view.nodes_in(NodeState.READY):
+        if status.certificate and status.certificate.until == roots_expiry(view.authority.root_pem):
+            continue  # no renewal can help, and the root is reported
         if status.certificate and status.certificate.until - now < NODE_LIFETIME_LEFT * view.authority.certificate_life_ns:
             name = node_name(view, status.id)
             yield ProblemView(
                 level=KNOW if status.certificate.until > now else ACT,
                 kind="certificate",
                 subject=name,
-                what=f"the certificate of node {name} {_expiry(status.certificate.until, now)}",
+                what=f"the certificate of node {name} {describe_expiry(status.certificate.until, now)}",
                 why="automatic renewal has not succeeded",
                 next=f"check the clock and the stackd log on {name}",
                 remind_daily=True,
             )
-
-
-def _expiry(until: Instant, now: Instant) -> str:
-    return f"{'expires' if until > now else 'expired'} on {(rfc3339(until) or '')[:10]}"

@@ -21,6 +21,7 @@ from stackd.manager.views.disks import disk_view
 from stackd.manager.views.ingress import ingress_settings_view
 from stackd.manager.views.members import awaited_by_drain
 from stackd.manager.volumes.views import backup_view
+from stackd.security.authority import roots_expiry
 
 UNHEALTHY = "unhealthy"
 
@@ -141,6 +142,7 @@ def cluster_info_view(
         nodes_ready=len(view.nodes_in(NodeState.READY)),
         autolock=cluster is not None and bool(cluster.sealed_unlock_key),
         root_digest=root_digest,
+        root_expires_at=rfc3339(roots_expiry(authority.root_pem)) if authority is not None else None,
         certificate_life_seconds=authority.certificate_life_ns // SECOND if authority is not None else 0,
         rotation=None
         if rotation is None
@@ -154,6 +156,8 @@ def cluster_info_view(
 
 def user_view(user: User) -> UserView:
     shown = UserView(name=user.name, role=user.role.value, created_at=rfc3339(user.created_at))
+    if user.certificate is not None:
+        shown = replace(shown, expires_at=rfc3339(user.certificate.until))
     if (limit := user.limit) is not None:
         shown = replace(shown, stacks=limit.stacks, hosts=limit.hosts, allowed=limit.allowed, decrypts=limit.decrypts)
     return shown if user.oidc is None else replace(shown, issuer=user.oidc.issuer, claims=dict(user.oidc.claims))

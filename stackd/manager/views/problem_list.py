@@ -45,7 +45,7 @@ from stackd.manager.views.pushed_images import pushed_image_problems
 from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
-from stackd.manager.views.users import user_problems
+from stackd.manager.views.users import user_expiry_problems, user_problems
 from stackd.manager.views.volume_options import volume_option_problems
 
 
@@ -75,6 +75,7 @@ FINDERS = (
     Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("pushed images", pushed_image_problems),
     Finder("users", lambda view, _now: user_problems(view)),
+    Finder("users' certificates", user_expiry_problems),
     Finder("the cluster file", lambda view, _now: cluster_file_problems(view)),
     Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),

@@ -27,6 +27,7 @@ from stackd.api.transport.contexts import Context, encode_context, encode_token,
 from stackd.api.views import ClusterInfoView, UserView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import SECOND, Duration, Instant
+from stackd.cli.commands.cluster.recovery import recover
 from stackd.cli.commands.cluster.user_options import Restrictions, restriction_options
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
@@ -50,6 +51,9 @@ _ISSUE_COMMAND = "`stackd cluster ca user NAME --role ROLE`"
 )
 def ca() -> None:
     """Manage the cluster CA and user certificates."""
+
+
+ca.add_command(recover)
 
 
 @ca.command(epilog=example("stackd cluster ca info"))
@@ -163,6 +167,7 @@ def _ca_fields(found: ClusterInfoView) -> dict[str, object]:
         "root_digest": found.root_digest,
         "certificate_life_seconds": found.certificate_life_seconds,
         "rotation": found.rotation,
+        "root_expires_at": found.root_expires_at,
     }
 
 
@@ -323,7 +328,10 @@ def users(invocation: Invocation) -> None:
             now: Instant = invocation.now()
             rows = [(one.name, one.role, ago(one.created_at, now), *_restriction_cells(one)) for one in found]
             width = 6 if any(one.stacks is not None or one.issuer for one in found) else 3
-            click.echo(table(("NAME", "ROLE", "CREATED", "STACKS", "HOSTS", "LOGIN")[:width], (row[:width] for row in rows)))
+            header = (*("NAME", "ROLE", "CREATED", "STACKS", "HOSTS", "LOGIN")[:width], "EXPIRES")
+            click.echo(
+                table(header, ((*row[:width], (one.expires_at or "")[:10]) for one, row in zip(found, rows, strict=True)))
+            )
 
 
 def _restriction_cells(user: UserView) -> tuple[str, str, str]:

@@ -1,4 +1,4 @@
-"""`stackd cluster backup|restore|force-new`: disaster recovery for the cluster state."""
+"""`stackd cluster backup|restore|force-new` and `ca recover`: disaster recovery for the cluster state."""
 
 from __future__ import annotations
 
@@ -24,6 +24,11 @@ from stackd.cli.render.results import report, result_option
 T = TypeVar("T")
 
 _LOCKED = "security.key.locked"
+_EXTENDED = """\
+Extended the expired root certificate by 30 days. Once the managers run:
+  1. Copy {}/tls/roots.pem over the same file on each worker, and restart its daemon.
+  2. Run `stackd cluster ca rotate`.
+  3. Issue the users' contexts and tokens again."""
 _FILE = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 
 
@@ -111,6 +116,27 @@ def restore(
         f"Start it with `stackd daemon --data-dir {directory}`; `stackd status` then lists what is left to do.",
         err=invocation.as_json,
     )
+    if restored.has_extended_root:
+        click.echo(_EXTENDED.format(directory), err=invocation.as_json)
+
+
+@click.command(epilog=example("stackd cluster ca recover", "stackd cluster ca recover --data-dir /srv/stackd"))
+@DATA_DIR
+@result_option
+@pass_invocation
+def recover(invocation: Invocation, data_dir: Path | None) -> None:
+    """Recover from an expired root certificate.
+
+    Run it on each manager while its daemon is stopped. The root stays valid for 30 more days, in which you rotate it. Expired
+    and revoked certificates stay invalid.
+    """
+    from stackd.daemon.recovery import recover_root
+
+    invocation.note_local_only()
+    directory = data_dir or default_data_dir(invocation.environment)
+    identity = _with_unlock_key(invocation, lambda key: recover_root(directory, key))
+    report(identity.node_id, f"Recovered node {identity.node_id}. Start its daemon, and repeat this on each other manager.")
+    click.echo(_EXTENDED.format(directory), err=invocation.as_json)
 
 
 @click.command("force-new", epilog=example("stackd cluster force-new", "stackd cluster force-new --data-dir /srv/stackd --yes"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.engine.admit.commands.sign_ins import end_sign_ins
+from stackd.engine.admit.expiry_inputs import ReportExtendedRoots
 from stackd.engine.admit.inputs import Applied, CreateAuthority, FinishRootRotation, RotateRoot, RotateToken
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
@@ -65,6 +66,13 @@ def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
     )
     end_sign_ins(draft, "the root certificate was rotated")  # a revoked certificate may have created them
     draft.event("cluster.root", "cluster", "root certificate rotation completed; new join tokens were generated")
+    return Applied(changed=True, version=draft.next_version)
+
+
+def extend_roots(draft: Draft, given: ReportExtendedRoots) -> Applied:
+    authority = _authority_at_version(draft, given.version)
+    draft.put(msgspec.structs.replace(authority, root_pem=given.root_pem, rotation=given.rotation, version=draft.next_version))
+    draft.event("cluster.root", "cluster", "expired root certificate extended by a recovery on a manager")
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.sign_ins import end_invitations, end_sign_ins
+from stackd.engine.admit.expiry_inputs import ReportUserCertificate
 from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
@@ -50,7 +51,7 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
     user = present or User(name=given.name, role=given.role, created_at=draft.now)
     if present is None or (oidc is not None and present.oidc != oidc):  # a new way to log in revokes the earlier credentials
         # The version makes the generation unique if the time hasn't advanced, and the time does so after a restore.
-        user = replace(user, generation=draft.now + draft.next_version)
+        user = replace(user, generation=draft.now + draft.next_version, certificate=None)
         end_sign_ins(draft, "the user logs in differently now", user=given.name)
     user = replace(user, role=given.role, limit=limit, oidc=oidc, version=draft.next_version)
     draft.put(user)
@@ -58,6 +59,14 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
         end_invitations(draft, user.name)
     draft.event("cluster.user", given.name, f"granted {_describe_rights(user)}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def record_certificate(draft: Draft, given: ReportUserCertificate) -> Applied:
+    user = draft.users.get(given.name)
+    if user is None or user.version != given.version:
+        return Applied(changed=False, version=given.version)
+    draft.put(replace(user, certificate=given.certificate))
+    return Applied(changed=True, version=user.version)
 
 
 def remove_user(draft: Draft, given: RemoveUser) -> Applied:
