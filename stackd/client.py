@@ -6,8 +6,10 @@ the same rules in both, and the calling program gets no gRPC threads, which are 
 
 from __future__ import annotations
 
+import logging
 import math
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -136,9 +138,13 @@ class Client:
             assert child.stdout is not None
             try:
                 yield from child.stdout
-                if exit_code := child.wait():
-                    errors.seek(0)
-                    raise _error(arguments[0], exit_code, errors.read().decode(errors="replace").strip())
+                exit_code = child.wait()
+                errors.seek(0)
+                stderr = errors.read().decode(errors="replace").strip()
+                if exit_code:
+                    raise _error(arguments[0], exit_code, stderr)
+                for warning in re.findall(r"^warning: (.*(?:\n  hint: .*)?)", stderr, re.MULTILINE):
+                    logging.getLogger(__name__).warning("%s", warning)
             finally:
                 child.kill()
 

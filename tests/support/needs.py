@@ -13,6 +13,7 @@ CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shuti
 AXE = Path(__file__).parents[2] / "build/axe/node_modules/axe-core/axe.min.js"
 POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
 """Directory of Debian's PostgreSQL server binaries, which are not on the PATH."""
+FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 
 _ROOT_PACKAGES = {"curl": "curl", "ip": "iproute2", "iptables": "iptables", "nft": "nftables", "ps": "procps"}
 """The Debian package of each program that any test that needs root may run."""
@@ -110,6 +111,7 @@ _CHECKS = {
     "wireguard": _wireguard,
     "chromium": _chromium,
     "axe": lambda: None if AXE.exists() else "no axe-core (npm install --prefix build/axe axe-core)",
+    "faketime": lambda: None if FAKETIME else "no libfaketime",
     "certutil": partial(_program, "certutil"),
     "restic": partial(_program, "restic"),
     "gitea": partial(_program, "gitea"),

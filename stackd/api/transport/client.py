@@ -112,6 +112,13 @@ class Client(FirstReleaseMethods):
         self._connect = functools.partial(_connection, hosts, material)
         self._channel, self._peer_name, self._hint = self._connect()
         self._is_lost = False
+        self.managers: tuple[str, ...] = ()
+        """The addresses of the cluster's managers, as a remote manager has named them in its last response."""
+
+    @property
+    def peer(self) -> str:
+        """Return the address or socket path that this client is connected to."""
+        return self._peer_name
 
     def __enter__(self) -> Client:
         return self
@@ -128,11 +135,12 @@ class Client(FirstReleaseMethods):
         call = self._live_channel().unary_unary(method.path)
         seconds = self._timeout_seconds or method.timeout_seconds
         try:
-            payload = call(codec.encode_request(request), timeout=seconds)
+            payload, ended = call.with_call(codec.encode_request(request), timeout=seconds)
         except grpc.RpcError as exc:
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise Unavailable("api.timeout", f"the daemon did not respond within {seconds:g} s") from None
             raise self._error(exc) from None
+        self.managers = tuple(dict(ended.trailing_metadata() or ()).get(codec.MANAGERS_KEY, b"").decode().split())
         response: A = codec.decode(payload, method.response)
         return response
 

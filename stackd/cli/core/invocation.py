@@ -23,6 +23,7 @@ from stackd.base.time import Instant
 if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
     from stackd.api.transport.client import ResponseStream
+    from stackd.api.transport.contexts import Context
     from stackd.api.transport.mtls import TlsMaterial
     from stackd.api.transport.oidc_login import OidcSession
 
@@ -73,6 +74,8 @@ class Invocation:
     arguments: tuple[str, ...] = ()
     _destinations: dict[tuple[str, str], Destination] = field(default_factory=dict, init=False)
     _session: OidcSession | None = field(default=None, init=False)
+    _remote: tuple[Context, Daemon] | None = field(default=None, init=False)
+    _warnings: set[str] = field(default_factory=set, init=False)
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:
@@ -88,6 +91,7 @@ class Invocation:
             raise
         finally:
             client.close()
+            self._follow_managers()
 
     @contextmanager
     def local_daemon(self) -> Iterator[Daemon]:
@@ -143,8 +147,31 @@ class Invocation:
             from stackd.api.transport.oidc_login import OidcSession, RenewingDaemon
 
             self._session = self._session or OidcSession(found, [one.removeprefix(TCP) for one in hosts], self.environment)
-            return RenewingDaemon(self._session, lambda material: self.connect(*hosts, material=material))
-        return self.connect(*hosts, material=found.material(self.now()))
+            return RenewingDaemon(self._session, lambda material: self._connect_remote(found, hosts, material))
+        return self._connect_remote(found, hosts, found.material(self.now()))
+
+    def _connect_remote(self, context: Context, hosts: tuple[str, ...], material: TlsMaterial) -> Daemon:
+        from stackd.cli.core.context_upkeep import expiry_warning
+
+        client = self.connect(*hosts, material=material)
+        self._remote = context, client
+        self._warn_once(expiry_warning(context, self.now(), is_token=self.context_file() is None))
+        return client
+
+    def _follow_managers(self) -> None:
+        if self._remote is None:
+            return
+        from stackd.api.transport.client import Client
+        from stackd.cli.core.context_upkeep import follow_managers
+
+        context, client = self._remote
+        if isinstance(client, Client) and client.managers:
+            self._warn_once(follow_managers(context, self.context_file(), client.managers, client.peer))
+
+    def _warn_once(self, warning: str) -> None:
+        if warning and warning not in self._warnings:
+            self._warnings.add(warning)
+            click.echo(warning, err=True)
 
     @property
     def destination(self) -> Destination:

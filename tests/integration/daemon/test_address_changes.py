@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from stackd.api.cluster import CLUSTER_INFO
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
+from stackd.engine.state.values import Role
 from tests.support.builders.idle_stack import deploy, running
 from tests.support.hosts.cluster import PORT, Cluster, ClusterNode, cluster_of
 
@@ -96,3 +98,28 @@ def test_managers_whose_addresses_all_changed_find_each_other_through_the_manage
 def remembers(node: ClusterNode, managers: set[str]) -> bool:
     with node.client() as client:
         return set(client.call(LOCAL_NODE, Empty()).managers) == managers
+
+
+@pytest.mark.long
+def test_a_lost_address_is_reported_but_one_behind_nat_is_not(cluster: Cluster) -> None:
+    moved, behind_nat = cluster.nodes
+    assert behind_nat.cli("cluster", "init", "--advertise-addr", "10.213.0.200").code == 0
+    assert moved.cli("cluster", "init", "--advertise-addr", moved.address).code == 0
+    moved.kill()
+    move(moved, "10.213.0.101")
+    moved.start()
+    cluster.eventually(lambda: "--advertise-addr 10.213.0.101" in moved.cli("status").out, "status names the new address")
+    assert "advertise" not in behind_nat.cli("status").out
+
+
+def test_a_context_file_learns_of_a_new_manager_and_a_token_warns(cluster: Cluster) -> None:
+    first, second = cluster.nodes
+    first.init()
+    issue, file = ("cluster", "ca", "user", "ci", "--role", "deployer", "--stacks", "shop"), first.home / "ci.json"
+    first.cli(*issue, "--out", file)
+    token = first.cli(*issue, "--token").out.strip()
+    second.join(cluster.token(Role.MANAGER), first.join_address)
+    cluster.until_ready(2)
+    assert f"lacks the managers at {second.address}" in first.cli("service", "ls", "--context", token).err
+    assert "warning" not in first.cli("service", "ls", "--context", file).err
+    assert json.loads(file.read_text())["managers"] == [first.address, second.address]
