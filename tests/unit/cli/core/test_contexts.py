@@ -49,6 +49,9 @@ def home(tmp_path: Path, ann: Context, stackd: CliRunner) -> Path:
     return tmp_path
 
 
+NEW_ROOTS = CertificateAuthority.create(NOW).root.pem.decode()
+
+
 def hosts(stackd: CliRunner, *arguments: str, **environment: str) -> list[str]:
     """Run `service ls` and return the addresses that it connects to."""
     stackd.environment |= environment
@@ -158,13 +161,15 @@ def test_ca_rotation_by_a_remote_user_replaces_the_credentials_file_of_that_user
     path = context_path("shop", stackd.environment)
     former = read_context(path)
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]
-    stackd.control.issued = IssuedUser(certificate=former.certificate.encode(), roots=b"both", managers=("10.0.0.3:2377",))
+    stackd.control.issued = IssuedUser(
+        certificate=former.certificate.encode(), roots=NEW_ROOTS.encode(), managers=("10.0.0.3:2377",)
+    )
     ended = stackd("cluster", "ca", "rotate", "--detach", "--context", "shop")
     assert ended.err == f"updated context {path}\n"
     request = next(one for one in stackd.control.requests if isinstance(one, IssueUserRequest))
     assert (request.name, request.role, request.life_seconds) == ("ann", UserRole.VIEWER, 3600)
     present = read_context(path)
-    assert (present.roots, present.managers) == ("both", ("10.0.0.3:2377",))
+    assert (present.roots, present.managers) == (NEW_ROOTS, ("10.0.0.3:2377",))
     assert NodeKey.load(present.key.encode()).request()
     assert present.key != former.key
     assert path.stat().st_mode & 0o777 == 0o600
@@ -175,7 +180,9 @@ def with_a_token(stackd: CliRunner, ann: Context, *, host: str = "") -> str:
     former = encode_token(ann)
     stackd.environment = {"STACKD_CONTEXT": former} | ({"STACKD_HOST": host} if host else {})
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]
-    stackd.control.issued = IssuedUser(certificate=ann.certificate.encode(), roots=b"both", managers=("10.0.0.3:2377",))
+    stackd.control.issued = IssuedUser(
+        certificate=ann.certificate.encode(), roots=NEW_ROOTS.encode(), managers=("10.0.0.3:2377",)
+    )
     return former
 
 
@@ -185,7 +192,7 @@ def test_ca_rotate_with_a_user_token_prints_a_replacement_token(stackd: CliRunne
     ended = stackd("cluster", "ca", "rotate")
     token = ended.out.strip()
     present = load_context(token, {})
-    assert (token != former, present.name, present.roots, present.managers) == (True, "ann", "both", ("10.0.0.3:2377",))
+    assert (token != former, present.name, present.roots, present.managers) == (True, "ann", NEW_ROOTS, ("10.0.0.3:2377",))
     assert ended.err.startswith("the user token of ann stops working when the rotation ends; replace it with this new token\n")
     assert ended.err.endswith("all nodes use the new root\nEvery node uses the new root certificate (r00t).\n")
     assert set(stackd.control.hosts) == {"tcp://10.0.0.1"}
@@ -198,7 +205,7 @@ def test_ca_rotate_json_includes_the_new_token_on_detach_or_timeout(stackd: CliR
     for arguments, code in ((("--detach",), 0), (("--timeout", "1ms"), 4)):
         ended = stackd("cluster", "ca", "rotate", "-o", "json", *arguments)
         assert ended.code == code, ended.err
-        assert load_context(json.loads(ended.out)["token"], {}).roots == "both"
+        assert load_context(json.loads(ended.out)["token"], {}).roots == NEW_ROOTS
 
 
 def test_context_repr_omits_the_private_key(ann: Context) -> None:

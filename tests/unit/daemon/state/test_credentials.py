@@ -109,7 +109,7 @@ def test_loading_corrupt_or_missing_node_credentials_raises_a_credentials_damage
 def test_failed_write_of_ca_roots_raises_and_keeps_the_old_roots(tmp_path: Path, credentials: Credentials) -> None:
     (tmp_path / "tls/roots.pem.new").mkdir()
     before = credentials.material()
-    assert refused(lambda: credentials.trust(b"other")) == "daemon.credentials.not_written"
+    assert refused(lambda: credentials.trust(CertificateAuthority.create(NOW).root.pem)) == "daemon.credentials.not_written"
     assert credentials.material() == before
 
 

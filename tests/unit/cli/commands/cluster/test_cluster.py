@@ -266,7 +266,7 @@ def test_ca_user_docker_certs_issues_no_certificate_if_an_output_file_already_ex
 
 def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: CliRunner) -> None:
     stackd.control.user_list = (UserView(name="ann", role="viewer", created_at="2026-05-01T11:55:00.000Z"),)
-    assert stackd("cluster", "ca", "users").out == "NAME   ROLE     CREATED\nann    viewer   5 minutes ago\n"
+    assert stackd("cluster", "ca", "users").out == "NAME   ROLE     CREATED         EXPIRES\nann    viewer   5 minutes ago\n"
     assert stackd("cluster", "ca", "user", "ann", "--rm").out == "ann\n"
     assert stackd.control.requests[-1] == UserRequest(name="ann")
     assert stackd("cluster", "ca", "user", "ann").code == 64
