@@ -28,7 +28,7 @@ TIMEOUT_SECONDS = 300.0
 """Timeout for one fetch. The fetch is aborted earlier if the server sends less than 1 KiB/s for 30 seconds."""
 
 FETCHES_PER_GC = 100
-"""Number of fetches between runs of `git gc`. Each shallow fetch leaves a small pack and an old commit behind."""
+"""Fetches after which the mirror is recreated. Each leaves a commit behind, which `git gc` keeps in a partial clone."""
 
 TIP = "refs/stackd/tip"
 """The ref in the local git mirror that points to the fetched commit."""
@@ -124,6 +124,8 @@ class GitMirror:
         if self._mirror.exists():
             try:
                 self._hash = (await self._run("rev-parse", "--show-object-format")).decode().strip()
+                shallow = self._mirror / "shallow"  # has a line for each commit that was fetched before a restart
+                self._fetches = shallow.read_bytes().count(b"\n") if shallow.exists() else 0
                 return
             except StackdError as exc:
                 if exc.code != "source.git.failed":
@@ -139,7 +141,7 @@ class GitMirror:
         if self._mirror.exists():
             shutil.rmtree(self._mirror)
         await self._git.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_hash}", str(self._mirror))
-        self._hash, self._listed = object_hash, ("", {})
+        self._hash, self._listed, self._fetches = object_hash, ("", {}), 0
 
     async def remote_refs(self, *patterns: str) -> dict[str, str]:
         """Return the commit ID for each remote ref that matches exactly. A signed tag's commit is under `NAME^{}`."""
@@ -159,7 +161,7 @@ class GitMirror:
     async def fetch_refs(self, refs: Mapping[str, str], expected: str, depth: int) -> None:
         """Fetch the last `depth` commits of remote refs, which `refs` gives by local name. `expected` is as for `fetch`."""
         object_hash = "sha256" if len(expected) == 64 else "sha1"
-        if object_hash != self._hash:
+        if object_hash != self._hash or self._fetches + 1 >= FETCHES_PER_GC:
             await self.recreate(object_hash)
         self._remove_leftovers()
         try:
@@ -176,8 +178,6 @@ class GitMirror:
             self._remove_leftovers()
             raise
         self._fetches += 1
-        if self._fetches % FETCHES_PER_GC == 0:
-            await self._run("gc", "--quiet", "--prune=now", partial=True)
 
     async def commit_at(self, ref: str) -> Commit:
         """Return the commit that a ref of the local mirror points to."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -271,14 +272,18 @@ def test_git_mirror_is_reused_after_restart_and_stale_locks_are_removed(reposito
     assert image(poll(a_source(repository)), "shop") == "app:2"
 
 
-def test_git_mirror_is_garbage_collected_periodically(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_git_mirror_drops_old_commits(repository: Repository, monkeypatch: pytest.MonkeyPatch, restarts: bool) -> None:
     monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_GC", 4)
-    source = a_source(repository)
+    subprocess.run(["git", "-C", repository.path, "config", "uploadpack.allowFilter", "true"], check=True)
     steps = [lambda number=number: repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in range(8)]
-    steps[0]()
-    assert image(poll_after_steps(source, *steps[1:])[-1], "shop") == "app:7"
+    for first, *others in [[step] for step in steps] if restarts else [steps]:
+        first()
+        snapshot = poll_after_steps(a_source(repository), *others)[-1]
+    assert image(snapshot, "shop") == "app:7"
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
-    assert len(list(mirror.rglob("*.pack"))) == 1
+    objects = subprocess.check_output(["git", "--git-dir", mirror, "cat-file", "--batch-all-objects", "--batch-check"])
+    assert objects.count(b" commit ") <= 4
 
 
 def test_corrupt_git_mirror_is_recreated(repository: Repository) -> None:
