@@ -31,6 +31,9 @@ RATE_LIMIT_RETRY_SECONDS = 30.0, 900.0
 MAX_RETRY_AFTER_SECONDS = 6 * 3600
 """Longest pause that a registry can ask for. It is the period of Docker Hub's quota."""
 
+IMAGES_REMEMBERED = 1000
+"""Number of images whose last pull or failure is remembered. Forgetting one only makes its next pull earlier."""
+
 _SECONDS = {"w": 604_800, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
 _PERIODS = {"": math.inf, "missing": math.inf, "if_not_present": math.inf, "never": math.inf}
 _PERIODS |= {"always": 0, "daily": 86_400, "weekly": 604_800}
@@ -100,6 +103,7 @@ class ImagePulls:
             raise pause.error.with_traceback(None)
         pull = self._pulls.get(key)
         if pull is None or pull.done():
+            self._forget_old()
             pull = self._pulls[key] = self._start(*key)
         try:
             await asyncio.shield(asyncio.wrap_future(pull))
@@ -110,7 +114,14 @@ class ImagePulls:
                 self._pause(key, login, error)
             raise
         self._pauses.pop(key, None)
+        self._pulled_at.pop(key, None)  # the oldest comes first
         self._pulled_at[key] = time.monotonic()
+
+    def _forget_old(self) -> None:
+        self._pulls = {key: pull for key, pull in self._pulls.items() if not pull.done()}
+        for known in (self._pulled_at, self._pauses):
+            while len(known) >= IMAGES_REMEMBERED:
+                del known[next(iter(known))]
 
     def _pause(self, key: PullKey, login: object, error: StackdError) -> None:
         before = self._pauses.get(key)

@@ -175,11 +175,18 @@ class ClusterEndpoints:
                 tasks[TaskId(key)] = None
             elif table == "node_statuses":
                 changed |= self._update_node(NodeId(key))
+            elif table == "network_statuses":
+                self._forget_removed_networks()
         for task_id in tasks:
             changed |= self._update_task(task_id)
         for network, node_id in self.proxy_endpoints.notice(changes):
             changed |= {(network, (PROXY_SERVICE_ID, proxy_task_id(node_id))), *self._update_proxy_endpoint(node_id)}
         return changed
+
+    def _forget_removed_networks(self) -> None:
+        for network in self._encrypted.keys() - self._members.networks:
+            if network not in self._view.network_statuses:
+                del self._encrypted[network]
 
     def _update_proxy_endpoint(self, node_id: NodeId) -> set[Change]:
         current = proxy_memberships(self.proxy_endpoints.of(node_id), node_id) if node_id in self._hosts else {}

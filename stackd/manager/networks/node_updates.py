@@ -110,6 +110,9 @@ class NetworkDirectory:
         for id in services:
             for network in self._update_service(id):
                 changed.setdefault(network, set()).add((id, ITSELF))
+        for network in changed:
+            if not self._services.get(network):
+                self._services.pop(network, None)
         return changed
 
     def _with_other_owners(self, changes: Changes) -> list[ServiceId]:

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from stackd.base.ids import NetworkId, ServiceId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
@@ -163,6 +164,7 @@ class NodeDnsTables:
 
     def __init__(self) -> None:
         self._tables: dict[NetworkId, DnsTable] = {}
+        self._released: WeakValueDictionary[NetworkId, DnsTable] = WeakValueDictionary()
 
     def apply(self, change: NodeNetworks) -> None:
         """Apply a manager's network update to the DNS tables. They are changed in place, so each task's references to them
@@ -176,7 +178,12 @@ class NodeDnsTables:
 
     def table(self, id: NetworkId) -> DnsTable:
         """Return the table of DNS names on a network, creating an empty one if the network isn't known yet."""
-        return self._tables.setdefault(id, DnsTable())
+        return self._tables.get(id) or self._tables.setdefault(id, self._released.get(id) or DnsTable())
+
+    def release(self, id: NetworkId) -> None:
+        """Keep an empty table only for as long as a task's view refers to it."""
+        self._released[id] = self._tables[id]
+        del self._tables[id]
 
     def items(self) -> list[tuple[NetworkId, DnsTable]]:
         return list(self._tables.items())

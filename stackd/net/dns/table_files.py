@@ -61,6 +61,10 @@ class DnsTableFiles:
             return
         self._versions[network] = table.version
 
+    def forget(self, network: NetworkId) -> None:
+        self._versions.pop(network, None)
+        self._texts.pop(network, None)
+
 
 def _service_text(service: NetworkService, known: _ServiceText | None) -> _ServiceText:
     """Return the lines that describe a service in its network's DNS file: the addresses for its names, for `tasks.NAME`, and

@@ -77,6 +77,9 @@ class TaskResolver:
             self._cluster.apply(NodeNetworks(generation=0, complete=True, networks=tuple(known.values())))
             for id, table in self._cluster.items():
                 self._cluster_files.save(id, table)
+                if id not in known:
+                    self._cluster.release(id)
+                    self._cluster_files.forget(id)
 
     def announce(self, task_id: TaskId) -> None:
         """Add a running task to DNS and to the hosts files."""
@@ -103,6 +106,10 @@ class TaskResolver:
                 id = NetworkId(network.network)
                 self._node.table(id).remove(ServiceId(task_id))
                 self._node_files.save(id, self._node.table(id))
+                if not any(self._node.table(id).services):
+                    self._local_networks.discard(id)
+                    self._node.release(id)
+                    self._node_files.forget(id)
         self._hosts_files.unregister(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:

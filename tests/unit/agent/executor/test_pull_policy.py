@@ -56,3 +56,13 @@ def test_permanent_image_pull_failure_causes_no_backoff() -> None:
 
 def test_rejected_login_is_retried_with_a_backoff_and_a_new_login_at_once() -> None:
     assert attempts(lambda: RejectedLoginError("docker.io", "expired"), 12, login_at=10) == [0, 1, 3, 7, 10]
+
+
+def test_only_the_latest_pulls_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("stackd.agent.executor.pull_policy.IMAGES_REMEMBERED", 2)
+    done: Future[None] = Future()
+    done.set_result(None)
+    pulls, specs = ImagePulls(lambda *_: done), [ContainerSpec(image=f"web:{n}", pull_policy="daily") for n in range(3)]
+    for spec in specs:
+        asyncio.run(pulls.pull(spec))
+    assert list(map(pulls.is_due, specs)) == [True, False, False]

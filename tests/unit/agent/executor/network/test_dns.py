@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from pathlib import Path
 
 import pytest
@@ -117,3 +118,15 @@ def test_dns_tables_on_disk_match_what_each_task_resolves(node: Node) -> None:
 
     assert on_disk("shop-web") == {"10.213.0.2"}
     assert on_disk("shop-api") == {"10.0.0.9"}
+
+
+def test_table_of_an_unused_network_lasts_only_as_long_as_a_view_of_it(node: Node) -> None:
+    node.run("shop-db", "10.0.0.2")
+    view = node.names.view(node.records["shop-db"])
+    node.names.unregister(TaskId("shop-db"))
+    node.run("shop-web", "10.0.0.3")
+    assert view.find(wire_name("web"))
+    node.names.unregister(TaskId("shop-web"))
+    table = weakref.ref(view.networks[0])
+    del view
+    assert table() is None
