@@ -1,0 +1,40 @@
+"""Measures what a simulated node holds, and finds the figures that keep growing."""
+
+import gc
+import sys
+from collections import Counter, deque
+
+from stackd.base.records import encode
+
+_STAND_INS = ("stackd.simulation", "stackd.raft.ensemble")
+TOTALS = STATE, MEMORY, SNAPSHOTS = "state: kB", "memory: 1000 blocks", "disk: snapshots"
+
+TOLERANCE, SLACK = 0.02, 10
+"""The share and the amount by which a level figure may exceed its earlier maximum. Numbers in names get longer, for example."""
+
+
+def measure(world):
+    gc.collect()
+    found = Counter({MEMORY: sys.getallocatedblocks() // 1000})
+    tables = world.cluster.view.tables
+    found[STATE] = sum(len(encode(row)) for table in tables.values() for row in table.values()) // 1000
+    found.update({f"state: {name}": len(table) for name, table in tables.items()})
+    found[SNAPSHOTS] = len(world.target.stored) + len(world.target.pointers)
+    found["disk: containers"], found["disk: volumes"] = len(world.host.containers), len(world.host.volumes)
+    found["disk: task files"] = len(world.host.states.load())
+    for one in gc.get_objects():
+        kind = type(one)
+        if str(kind.__module__).startswith("stackd.") and not kind.__module__.startswith(_STAND_INS):
+            for name in (*getattr(one, "__dict__", ()), *getattr(kind, "__slots__", ())):
+                if isinstance(value := getattr(one, name, None), dict | list | set | deque):
+                    found[f"memory: {kind.__name__}.{name}"] += len(value)
+    return {sys.intern(name): value for name, value in found.items()}
+
+
+def growing(samples):
+    """Return the series whose last quarter is wholly above everything in the first half."""
+    series = {name: [one.get(name, 0) for one in samples] for name in samples[-1]}
+    half, quarter = len(samples) // 2, len(samples) // 4
+    return {
+        name: values for name, values in series.items() if min(values[-quarter:]) > max(values[:half]) * (1 + TOLERANCE) + SLACK
+    }
