@@ -67,7 +67,7 @@ def _trust_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     root = view.certificates.get("")
     if root is None or not root.former_until or abs(root.former_until - now) > TRUST_NOTICE_NS:
         return
-    if any(map(is_private_name, view.certificates)):
+    if any(is_private_name(one.host) for one in view.certificates.values()):
         yield ProblemView(
             level=KNOW,
             kind="certificate",
