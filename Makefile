@@ -4,6 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 PIP := -m pip --quiet --disable-pip-version-check
+BUILD_OPTIONS := --no-build-isolation
 ARGS ?=
 DIST ?= dist
 
@@ -12,7 +13,7 @@ PARALLEL := --numprocesses=auto --dist=loadfile
 # Without cached bytecode, each pytest process spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-DEPLOY := tests/integration/cli/test_demo.py::test_demo_serves_a_request_and_cleans_up
+DEPLOY := tests/integration/node/test_deploy_and_roll_back.py
 COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal --fork-strategy fewest \
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links
 RESOLVE := $(COMPILE) pyproject.toml
@@ -29,7 +30,7 @@ INIT_BUILDS := build/enter/init-x86_64 build/enter/init-aarch64
 define environment
 	$(PYTHON) -m venv $(1)
 	$(1)/bin/python $(PIP) install --require-hashes --requirement packaging/$(2)
-	$(1)/bin/python $(PIP) install --no-deps --no-build-isolation --config-settings editable_mode=compat --editable .
+	$(1)/bin/python $(PIP) install --no-deps $(BUILD_OPTIONS) --config-settings editable_mode=compat --editable .
 	@$(1)/bin/python -m compileall -q stackd || true  # otherwise a user who can't write the cache compiles at every start
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
@@ -42,8 +43,17 @@ endef
 help:            ## list the targets
 	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 18 | tail -n +2
 
-demo: $(STAMP)   ## run one node with the hello stack and print its URL; Ctrl-C removes it (ARGS=--once: check and exit)
-	@$(BIN)/python -m stackd.cli.demo $(ARGS)
+demo: build/demo/.installed  ## deploy a good and a bad commit on a temporary node (ARGS=--once: check and exit)
+	@exec build/demo/bin/python -m stackd.cli.demo $(ARGS)
+
+# The runtime dependencies don't include setuptools, so pip provides it for the build.
+.SILENT: build/demo/.installed
+build/demo/.installed: BUILD_OPTIONS :=
+build/demo/.installed: PIP += --quiet
+build/demo/.installed: pyproject.toml packaging/requirements.txt
+	echo "Installing stackd in $(@D). This happens once."
+	$(call environment,$(@D),requirements.txt)
+	touch $@
 
 test: lint       ## lint, and run the tests that need no privileges, with real deployments from git
 	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt $(ARGS)

@@ -17,8 +17,9 @@ from tests.support.hosts.node import free_port
 from tests.support.images.rootfs import python_archive
 
 IMAGE = "python:3-alpine"
-"""The image that the demo's hello stack uses."""
+"""The image that the demo's stacks use."""
 
+INSTALL = "make build/demo/.installed"
 ROUNDS = 3
 TIMEOUT_SECONDS = 120.0
 
@@ -28,9 +29,10 @@ Shell = Callable[[str], str]
 
 def measure_demo_startup() -> None:
     """Print the demo's time to first response. The main value is the slowest setup's, and each setup is an extra field."""
+    run_locally(INSTALL)
     setups = {"nftables": median(run_locally, "--executor process"), "docker": with_docker()}
-    with bare_debian() as machine:
-        result = machine.run("make env", seconds=600)
+    with bare_debian("git") as machine:
+        result = machine.run(INSTALL, seconds=600)
         if result.returncode:
             raise RuntimeError(result.stderr)
         setups["neither"] = median(lambda line: machine.run(line, user=0).stdout)
@@ -55,9 +57,10 @@ def median(shell: Shell, options: str = "") -> float:
 
 
 def seconds_to_first_response(shell: Shell, options: str) -> float:
+    """Time one demo. Closing its output ends it early."""
     demo = f"make demo ARGS='--once --port {free_port()} {options}'"
     clock = "date +%s%N"
-    output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' responds: '*) {clock};; esac; done")
+    output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' responds: '*) {clock}; break;; esac; done")
     try:
         start, answered = map(int, output.split())
     except ValueError:

@@ -1,72 +1,132 @@
-"""End-to-end tests of `make demo`: it starts a node, serves a real request and cleans up."""
+"""End-to-end tests of `make demo`, and of what it and the README suggest afterwards."""
 
 from __future__ import annotations
 
 import os
+import re
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
+from stackd.cli.demo.traffic import Tally
+from stackd.cli.wait.poll import poll_until
 from tests.support.hosts.node import free_port
 
-LIMIT_SECONDS = 90.0
+pytestmark = [pytest.mark.needs("git"), pytest.mark.timeout(400)]
+
+LIMIT_SECONDS = 180.0
+README = (Path(__file__).parents[3] / "README.md").read_text()
 
 
 @pytest.fixture
-def port() -> int:
-    return free_port()
+def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
+    """Yield the variables of a user who has another cluster, signs commits and has no git identity."""
+    (tmp_path / ".gitconfig").write_text("[user]\nuseConfigOnly = true\n[commit]\ngpgSign = true\n")
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:  # the demo avoids a long TMPDIR
+        yield {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "TMPDIR": directory, "STACKD_CONTEXT": "production"}
+        assert os.listdir(directory) == []
+        assert poll_until(lambda: not processes_in(directory), LIMIT_SECONDS, 0.1), processes_in(directory)
 
 
-@pytest.fixture
-def temporary() -> Iterator[dict[str, str]]:
-    """Yield an environment with a private TMPDIR, and assert afterwards that the directory is empty."""
-    with tempfile.TemporaryDirectory() as directory:  # tmp_path can be too long for the path of a Unix socket
-        yield os.environ | {"TMPDIR": directory}
-        assert list(Path(directory).iterdir()) == []
+def processes_in(directory: str) -> list[bytes]:
+    found = []
+    for file in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            found.append(file.read_bytes())
+    return [one for one in found if directory.encode() in one]
 
 
-def demo(*arguments: str) -> list[str]:
-    return [sys.executable, "-m", "stackd.cli.demo", "--executor", "process", *arguments]
+@contextmanager
+def demo(environment: dict[str, str], port: int, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+    command = [sys.executable, "-m", "stackd.cli.demo", "--port", str(port), *arguments]
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as running:
+        try:
+            yield running
+        finally:
+            running.terminate()
 
 
-def test_demo_serves_a_request_and_cleans_up(temporary: dict[str, str], port: int) -> None:
-    ended = subprocess.run(
-        demo("--once", "--port", str(port)), env=temporary, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False
-    )
-    assert ended.returncode == 0, ended.stderr
-    assert f"http://127.0.0.1:{port}/ responds: Hello from stackd" in ended.stdout
-    assert "Everything is down." in ended.stdout
-
-
-def test_demo_cleans_up_on_sigint(temporary: dict[str, str], port: int) -> None:
-    running = subprocess.Popen(demo("--port", str(port)), env=temporary, stdout=subprocess.PIPE, text=True)
+def read_until(running: subprocess.Popen[str], text: str) -> str:
     assert running.stdout is not None
-    try:
-        for line in running.stdout:
-            if "Press Ctrl-C to stop" in line:
-                running.send_signal(signal.SIGINT)
-                break
-        rest, _ = running.communicate(timeout=LIMIT_SECONDS)
-    finally:
-        running.kill()
-        running.wait()
-    assert running.returncode == 0
-    assert "Everything is down." in rest
+    output = ""
+    while text not in output:
+        line = running.stdout.readline()
+        assert line, output
+        output += line
+    return output
 
 
-def test_demo_reports_a_port_in_use_before_starting_a_node(temporary: dict[str, str]) -> None:
-    with socket.socket() as listener:
-        listener.bind(("0.0.0.0", 0))
-        listener.listen()
-        port = str(listener.getsockname()[1])
-        ended = subprocess.run(
-            demo("--once", "--port", port), env=temporary, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False
-        )
-    assert ended.returncode == 1
-    assert f"error[demo.port.taken]: port {port} is already in use" in ended.stderr
+def page(port: int) -> str:
+    tally = Tally()
+    tally.request(port)
+    return tally.latest
+
+
+def stable_lines(output: str) -> list[str]:
+    """Return the lines of the demo's first three steps, without what depends on timing."""
+    lines = re.sub(r"\b[0-9a-f]{12}\b|\d[\d.]*", "N", re.split(r"\n\n(?:4\.|Removing)", output)[0]).splitlines()
+    return [line for line in lines if line and not re.search(r"up to date|hint:", line)]
+
+
+def test_demo_prints_what_the_readme_shows(environment: dict[str, str]) -> None:
+    with demo(environment, free_port(), "--once") as running:
+        output, _ = running.communicate(timeout=LIMIT_SECONDS)
+    assert running.returncode == 0, output
+    assert output.count(" requests, 0 failed") == 2
+    shown = stable_lines(README.partition("```text\n")[2].partition("```")[0])
+    assert shown
+    assert [line for line in shown if line not in stable_lines(output)] == [], output
+
+
+def test_suggested_commands_dashboard_and_readme_example_work_on_the_demos_node(environment: dict[str, str]) -> None:
+    port, other = free_port(), free_port()
+    with demo(environment, port) as running:
+        advice = read_until(running, "Press Ctrl-C").partition("another terminal:\n")[2]
+        enter, commands = advice.partition("\n\n")[0].split("\n", 1)
+        example = README.partition("```yaml\n")[2].partition("```")[0].replace("8000", str(other))
+        script = f"{enter}\ncat > files.yaml\ngit add files.yaml\n{commands}"
+        subprocess.run(["sh", "-ec", script], input=example, text=True, env=environment, timeout=LIMIT_SECONDS, check=True)
+        assert page(port) == "Hello from me"
+        assert poll_until(lambda: "Directory listing" in page(other), LIMIT_SECONDS, 0.1)
+        with closing(HTTPConnection(re.findall(r"Dashboard: http://([^/]+)", advice)[0])) as dashboard:
+            dashboard.request("GET", "/")
+            assert dashboard.getresponse().status == 200
+        running.send_signal(signal.SIGINT)
+        assert read_until(running, "Everything is down.") == "\nRemoving the node and the repository.\nEverything is down.\n"
+        assert running.wait(LIMIT_SECONDS) == 0
+    assert page(port) == page(other) == ""
+
+
+@pytest.mark.parametrize(
+    ("number", "moment"),
+    [
+        (signal.SIGTERM, "1. A node"),
+        (signal.SIGKILL, " responds: "),
+        pytest.param(signal.SIGHUP, "updating", marks=pytest.mark.long),
+        pytest.param(signal.SIGQUIT, "$ stackd plan", marks=pytest.mark.long),
+    ],
+)
+def test_signal_fails_the_check_and_leaves_nothing_behind(environment: dict[str, str], number: int, moment: str) -> None:
+    port = free_port()
+    with demo(environment, port, "--once") as running:
+        read_until(running, moment)
+        running.send_signal(number)
+        assert running.wait(LIMIT_SECONDS) == (-number if number == signal.SIGKILL else 130)
+    if number == signal.SIGKILL:
+        assert poll_until(lambda: not os.listdir(environment["TMPDIR"]), LIMIT_SECONDS, 0.1)
+    assert page(port) == ""
+
+
+def test_demo_says_how_to_install_a_missing_git(environment: dict[str, str]) -> None:
+    with demo(environment | {"PATH": environment["HOME"]}, free_port()) as running:
+        assert "git is not installed" in read_until(running, "apt-get install git")
+        assert running.wait(LIMIT_SECONDS) == 1

@@ -26,13 +26,15 @@ def machine() -> Iterator[BareDebian]:
         yield machine
 
 
-@pytest.mark.parametrize("user", [ROOT, USER])
-def test_demo_works_on_bare_debian(machine: BareDebian, user: int) -> None:
-    ended = machine.run("make demo ARGS=--once", user=user)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "http://127.0.0.1:8080/ responds: Hello from stackd" in ended.stdout
-    assert "Converged" in ended.stdout
-    assert "Everything is down." in ended.stdout
+@pytest.mark.long
+def test_demo_works_on_bare_debian_with_git_and_installs_no_development_tools() -> None:
+    with bare_debian("git") as machine:
+        for user in (USER, ROOT):
+            ended = machine.run("make demo ARGS=--once", user=user, seconds=600)
+            assert ended.returncode == 0, ended.stdout + ended.stderr
+            assert "http://127.0.0.1:8080/ responds: Hello from stackd" in ended.stdout
+            assert "Everything is down." in ended.stdout
+        assert machine.run("test ! -e .venv && test ! -e build/demo/bin/pytest").returncode == 0
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])

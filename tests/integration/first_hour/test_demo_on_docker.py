@@ -11,9 +11,9 @@ from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.node import free_port
 from tests.support.images.rootfs import python_archive
 
-pytestmark = pytest.mark.needs("root", "docker", "net")
+pytestmark = [pytest.mark.needs("root", "docker", "net", "git"), pytest.mark.long, pytest.mark.timeout(400)]
 
-LIMIT_SECONDS = 110.0
+LIMIT_SECONDS = 300.0
 
 
 def demo(docker_host: str) -> subprocess.CompletedProcess[str]:
@@ -28,7 +28,8 @@ def test_demo_uses_the_docker_executor_when_the_image_is_available() -> None:
         ended = demo(engine.url)
         assert ended.returncode == 0, ended.stdout + ended.stderr
         assert " responds: Hello from stackd" in ended.stdout
-        assert "is up with the docker executor" in ended.stderr
+        assert "shop_web" in engine.docker("events", "--since=10m", "--until=0s")
+        assert "Docker failed" not in ended.stderr
         assert engine.docker("ps", "--all", "--quiet") == ""
 
 

@@ -71,12 +71,13 @@ class BareDebian:
 
 
 @contextlib.contextmanager
-def bare_debian() -> Iterator[BareDebian]:
-    """Provide a fresh Debian chroot for the duration of the block."""
+def bare_debian(*packages: str) -> Iterator[BareDebian]:
+    """Provide a fresh Debian chroot, with these additional packages, for the duration of the block."""
     place = Path(tempfile.mkdtemp(prefix="stackd-debian-"))
     try:
         root = place / "root"
-        subprocess.run(["cp", "--archive", "--reflink=auto", str(_installed()), str(root)], check=True, timeout=300)
+        tree = _installed(",".join((ADDED, *packages)))
+        subprocess.run(["cp", "--archive", "--reflink=auto", str(tree), str(root)], check=True, timeout=300)
         with (root / "etc/passwd").open("a") as passwd:
             passwd.write(f"user:x:{USER}:{USER}::{HOME}:/bin/bash\n")
         _copy_checkout(root / PROJECT.lstrip("/"))
@@ -87,18 +88,18 @@ def bare_debian() -> Iterator[BareDebian]:
         shutil.rmtree(place)
 
 
-def _installed() -> Path:
+def _installed(added: str) -> Path:
     """Return the cached debootstrap tree, building it if necessary. A lock keeps concurrent runs from building it twice."""
     cache = CHECKOUT / "build" / "bare-debian"
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        root = cache / f"{SUITE}-{ADDED}"
+        root = cache / f"{SUITE}-{added}"
         if not root.exists():
             draft = cache / "draft"
             shutil.rmtree(draft, ignore_errors=True)
             subprocess.run(
-                ["unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={ADDED}", SUITE, str(draft)],
+                ["unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={added}", SUITE, str(draft)],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 timeout=MAKE_SECONDS,
