@@ -393,7 +393,8 @@ def test_one_simulated_hour_produces_the_same_events_for_the_same_seed() -> None
         async def scenario(cluster: SimulatedCluster) -> None:
             await cluster.deploy(a_stack("shop", a_service(replicas=5, image="img:exits-1-after-600s")))
             await asyncio.sleep(3600)
-            events.extend(f"{event.at} {event.kind} {event.subject}" for event in cluster.view.events_after(0))
+            for event in cluster.view.events_after(0):
+                events.extend([f"{event.at} {event.kind} {event.subject}"] * event.count)
 
         play(scenario, seed=7)
         return events
