@@ -16,7 +16,7 @@ for part in $parts; do
   [[ $part =~ ^(unit|simulation|integration)$ ]] || { echo "unknown part $part: use unit, simulation or integration" >&2; exit 64; }
 done
 unit=(tests/unit tests/property)
-simulation=(tests/simulation tests/explore)
+simulation=(tests/simulation tests/explore tests/age)
 longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
 selection="not basic"
 [ -z "${STACKD_LONG:-}" ] || selection=long

@@ -75,7 +75,7 @@ class Life:
         for problem in (await world.call(STATUS, Empty())).problems:
             if problem.kind == "pushed-images":
                 print(f"day {day:4}   announced: {problem.what}")
-                await world.stackd(*re.search("`stackd (.*?)`", problem.next)[1].split())
+                await world.stackd(*re.search("`stackd (.*?)`", problem.next)[1].split(), "--output=json")
         problems = (await world.call(STATUS, Empty())).problems
         urgent = [one for one in problems if one.level == ACT and one.stack != "crash"]
         assert all("no requests for host names" in one.why for one in urgent), urgent  # a simulated host has no proxy

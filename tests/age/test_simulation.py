@@ -1,0 +1,22 @@
+"""A short run of the simulated years, and the verdict on growth."""
+
+from stackd.simulation.loop import run
+from tests.age.census import growing
+from tests.age.life import Life
+from tests.age.world import AgeingWorld
+
+
+def test_every_stack_deploys_rolls_back_and_restores_after_a_day():
+    async def main():
+        async with AgeingWorld(seed=1).running() as world:
+            life = Life(world)
+            await life.install()
+            await life.live(1)
+            await life.check_stacks(1)
+
+    run(main())
+
+
+def test_one_entry_a_week_is_growth_but_a_full_history_or_a_sawtooth_is_not():
+    samples = [{"leak": day // 7, "history": min(day, 400), "sawtooth": day % 250} for day in range(91, 1096, 91)]
+    assert list(growing(samples)) == ["leak"]
