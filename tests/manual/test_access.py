@@ -45,7 +45,7 @@ def test_a_limited_user_deploys_only_its_stacks_and_host_names(tmp_path):
         assert "policy.limit" in apply("shop-pr-2", "a.b.preview.example.com")
         assert "api.access.denied" in apply("blog", "blog.preview.example.com")
         assert list(user.manager.services()) == ["shop-pr-1_web"]
-        assert "*.preview.example.com" in user.type(LIMITED.quoted("stackd cluster ca users"))
+        assert "*.preview.example.com" in user.type(LIMITED.quoted("stackd user ls"))
 
 
 @pytest.mark.needs("git")

@@ -8,6 +8,7 @@ from tests.manual.pages import Page
 from tests.support.servers.recording_http import recording_server
 
 PAGE = Page("operations/alerts.md")
+REFERENCE = Page("reference/problems.md")
 
 
 @PAGE.followed()
@@ -24,5 +25,5 @@ def test_a_webhook_receives_the_test_message_and_a_problem_with_the_documented_f
         assert (body["source"], news["event"], news["stack"]) == ("cluster", "problem", "shop")
         assert "no such table" in news["evidence"]
         assert "no such table" not in body["text"]
-        cells = re.findall(r"^\| (`.*?) \|", PAGE.text.partition("## Webhook format")[2], re.MULTILINE)
+        cells = re.findall(r"^\| (`.*?) \|", REFERENCE.text.partition("## Webhook format")[2], re.MULTILINE)
         assert {*body, *news} == set(re.findall(r"\w+", " ".join(cells)))

@@ -28,7 +28,7 @@ class Migrations(Check):
             is_new_data = self.exempt(
                 self.run.has_done(*REPLACE_DATA),
                 "A job does run if its whole stack has to be created again",
-                "guides/updates-and-rollbacks.md",
+                "reference/releases.md",
             )
             self.require(
                 exits.count(0) < commits or is_new_data or process.stack not in (STACK, f"{STACK}-{STAGING}"),
