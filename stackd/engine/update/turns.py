@@ -1,4 +1,4 @@
-"""Spends an update's allowance: starts the turns of outdated replicas, and prepares tasks for the next ones (design/003).
+"""Spends an update's allowance: starts the turns of outdated replicas, and prepares tasks for the next ones (design/062).
 
 Replicas that contribute least go first (semantics 8.1), so a second broken release lands on those that the first has cost.
 """

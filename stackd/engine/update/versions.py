@@ -1,4 +1,4 @@
-"""The versions of a service: which one a task runs, whether it has worked, and which one a rollback restores (design/042).
+"""The versions of a service: which one a task runs, whether it has worked, and which one a rollback restores (design/062).
 
 Whether a version has worked is read from its tasks and stored when the service changes, because task records don't last.
 """
