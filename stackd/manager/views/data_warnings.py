@@ -53,14 +53,11 @@ def planned_data_warnings(before: View, after: View, stacks: Collection[str]) ->
 
 
 def _shared_directories(view: View) -> Iterator[ProblemView]:
-    """Yield one warning for each stack and directory with several writers. Jobs and `shared` services don't count."""
+    """Yield one warning for each stack and directory with several writers."""
     writers: defaultdict[Directory, set[tuple[str, str]]] = defaultdict(set)
-    for service in view.services.values():
-        row = view.specs.get(service.spec)
-        if row is not None and writable_mounts(row.spec) and not (service.iteration or service.settings.shares_data):
-            for task in view.each_task_of_service(service.id):
-                for directory, writer in _writes_of(view, service, task):
-                    writers[directory].add((service.stack, writer))
+    for writes in view.memoized(_service_writes, {one.id: (one,) for one in view.services.values()}).values():
+        for directory, stack, writer in writes:
+            writers[directory].add((stack, writer))
     shared = {(stack, str(one)): one for one, found in sorted(writers.items()) if len(found) > 1 for stack, _ in sorted(found)}
     for (stack, _), directory in shared.items():
         own = sorted(name for its, name in writers[directory] if its == stack)
@@ -77,6 +74,15 @@ def _shared_directories(view: View) -> Iterator[ProblemView]:
             why="two writers can corrupt each other's files",
             next=f"leave it to one task at a time, and let the others mount it read-only; {SHARING_HINT}",
         )
+
+
+def _service_writes(view: View, service: Service) -> list[tuple[Directory, str, str]]:
+    """Return each directory that a service writes to, with the stack and the writer. Jobs and `shared` services don't count."""
+    row = view.specs.get(service.spec)
+    if row is None or not writable_mounts(row.spec) or service.iteration or service.settings.shares_data:
+        return []
+    tasks = view.each_task_of_service(service.id)
+    return [(directory, service.stack, writer) for task in tasks for directory, writer in _writes_of(view, service, task)]
 
 
 def _writes_of(view: View, service: Service, task: Task) -> Iterator[tuple[Directory, str]]:
