@@ -47,6 +47,7 @@ SCENARIOS = {
     "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
     "pipeline good +relabel": "a label change waits for the running migration",
     "group sick +kill-task": "a member that restarts during a bad release doesn't get it",
+    "group kill-task +back-up-members": "a backup waits for a member that restarts after one crash",
     "group good +move-member": "a move that is refused at its stop leaves the volume unlocked",
     "members lose-node good replace-member": "a release waits for a lost member until the hint has replaced it",
     "web.volume stop crash start": "a start lets an untried release open one volume",

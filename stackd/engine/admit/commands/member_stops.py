@@ -67,7 +67,7 @@ def _is_returning(view: View, member: Member) -> bool:
         return False
     nodes = filter(None, (view.nodes.get(copy.node_id) for copy in member.copies))
     is_drained = any(node.availability is Availability.DRAIN for node in nodes)
-    fresh = (task for task in member.tasks if not task.failures and not view.status_of(task.id).running_at)
+    fresh = (task for task in member.tasks if task.failures <= 1 and not view.status_of(task.id).running_at)
     return any((task.node_id or is_drained) and not view.has_passed(after(task.created_at, RETURN_TIME)) for task in fresh)
 
 
