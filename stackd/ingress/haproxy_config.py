@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from stackd.engine.state.routes import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
+from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.values import IngressSettings
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER

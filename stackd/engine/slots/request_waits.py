@@ -7,7 +7,7 @@ from stackd.engine.slots.readiness import has_converged, was_stable
 from stackd.engine.slots.slots import Slot, is_lost, is_unplaceable, slots_of, still_stopping
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.outcomes import CauseKind
-from stackd.engine.state.routes import WAIT_SECONDS
+from stackd.engine.state.request_limits import WAIT_SECONDS
 from stackd.engine.state.task_state import SELF_TERMINATED, is_terminal
 from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View

@@ -20,12 +20,6 @@ from stackd.spec.stack import Route
 
 DEFAULT_INGRESS_PORTS = 80, 443
 
-WAIT_SECONDS = 30
-"""Longest time for which a request waits for its route's next task."""
-
-WAITING_PER_ROUTE, WAITING_IN_ALL = 250, 1_000
-"""Most requests that wait on one entry node. Each takes two of the proxy's connections, and buffers for its body."""
-
 _OFF = ("", "off", "false", "no")
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from stackd.engine.state.draft import Draft
 from stackd.engine.state.groups import MEMBERS_LEVEL
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
@@ -14,6 +14,9 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
+
+if TYPE_CHECKING:  # workers import this module, and have no store
+    from stackd.engine.state.draft import Draft
 
 _FIELD = re.compile(r"\{\{\s*\.(Task\.Slot|Service\.Name)\s*\}\}")
 

@@ -11,10 +11,8 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.listening import IMAGE_PORT, format_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.routes import (
-    WAIT_SECONDS,
-    WAITING_IN_ALL,
-    WAITING_PER_ROUTE,
     has_ingress_node,
     ingress_ports,
     routes_of,

@@ -1,6 +1,6 @@
 """Guarantee 11: a service with a route and no health check is released without a failed request."""
 
-from stackd.engine.state.routes import WAIT_SECONDS
+from stackd.engine.state.request_limits import WAIT_SECONDS
 from tests.explore.checks.check import KILLED, STOPPED, Check
 from tests.explore.checks.corrections import ROLLBACKS
 from tests.explore.checks.results import EXIT_CODES
