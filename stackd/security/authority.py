@@ -40,7 +40,7 @@ BACKDATED_NS = Duration(HOUR)
 """Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued one."""
 
 EXTENSION_NS = Duration(30 * DAY)
-"""How long a recovered root is valid: long enough to reach every node and rotate it."""
+"""Lifetime of a recovered root: long enough to reach every node and rotate it."""
 
 RECOVER_HINT = "if the clock is right, stop the daemon of each manager and run `stackd cluster ca recover` there"
 

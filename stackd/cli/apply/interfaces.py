@@ -1,4 +1,4 @@
-"""What a deployment needs from its caller: the cluster, the user, local files and the containers to take over."""
+"""Interfaces that a deployment gets from its caller: the cluster, the user, local files and the containers to take over."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from stackd.spec.key_positions import key_positions
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyOptions:
-    """How to deploy. `as_written` leaves image tags unresolved, and `author` and `subject` are for the history."""
+    """Options of a deployment. `as_written` leaves image tags unresolved, and `author` and `subject` are for the history."""
 
     adopt: bool = False
     as_written: bool = False

@@ -17,7 +17,7 @@ from stackd.security.authority import roots_expiry
 from stackd.security.identity import UserIdentity, read_certificate
 
 FORMER_ADDRESSES_MAX = 5
-"""How many addresses a context keeps that no manager advertises. A user behind NAT or a tunnel may have entered them."""
+"""Most unadvertised addresses that a context keeps. A user behind NAT or a tunnel may have entered them."""
 
 
 def expiry_warning(context: Context, now: Instant, *, is_token: bool) -> str:

@@ -1,4 +1,4 @@
-"""What the cluster remembers of a user's certificate, and when its expiry is announced."""
+"""The stored facts of a user's certificate, and the time at which its expiry is announced."""
 
 from __future__ import annotations
 

@@ -616,7 +616,7 @@ class IgnoredKey(Record):
 
 
 class StackKeys(Record):
-    """What a stack's file says beside its definition: the keys that stay ignored, and the volumes marked `external`."""
+    """Facts of a stack's file beside its definition: the keys that stay ignored, and the volumes marked `external`."""
 
     stack: str
     ignored: tuple[IgnoredKey, ...] = ()

@@ -27,7 +27,7 @@ action.
 ROOT_WARNING_NS, ROOT_PROBLEM_NS = 90 * DAY, 30 * DAY
 
 TRUST_NOTICE_NS = 30 * DAY
-"""How long before and after its expiry the former root for private names is reported. stackd can't see who still trusts it."""
+"""Time around its expiry in which the former root for private names is reported. stackd can't see who still trusts it."""
 
 NODE_LIFETIME_LEFT = 0.1
 """Share of a node certificate's lifetime below which its renewal is overdue."""

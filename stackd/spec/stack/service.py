@@ -99,7 +99,7 @@ members_since(5, WhenLost.RESTORE)
 
 
 class HostFolders(enum.StrEnum):
-    """Whether a writable folder on a node's own disk has data that only this node has, or is kept in step by the user."""
+    """The content of a writable folder on a node's own disk: data that only this node has, or that the user keeps in step."""
 
     LOCAL = "local"
     SYNCED = "synced"
