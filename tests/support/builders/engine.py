@@ -382,8 +382,8 @@ class ToyCluster:
         return {type(row) for changes in self.history[entry:] for row in changes.puts}
 
     def event_kinds(self) -> list[str]:
-        """Return the kinds of all events, oldest first."""
-        return [event.kind for event in self.view.events_after(0)]
+        """Return the kinds of all events, oldest first. A folded event appears as often as it occurred."""
+        return [event.kind for event in self.view.events_after(0) for _ in range(event.count)]
 
     def describe(self) -> str:
         lines = [f"{row.name}: {self.health(row.name)}" for row in self.services() if not row.removing]

@@ -99,7 +99,7 @@ class Documents:
         low, high = branch.get("minimum", -5), min(branch.get("maximum", branch.get("exclusiveMaximum", 101) - 1), 100)
         match kind:
             case "string":
-                return st.sampled_from([text for text in branch.get("enum", TEXTS) if _allows(branch, text)])
+                return st.sampled_from([text for text in branch.get("enum", TEXTS) if _allows(branch, str(text))])
             case "integer":
                 return st.integers(low, high)
             case "number":

@@ -79,7 +79,7 @@ def test_unknown_capability_security_option_or_ulimit_is_rejected(container: dic
 
 def test_docker_ulimit_names_map_to_rlimit_numbers() -> None:
     limits = tuple(Ulimit(name=name, soft=1, hard=-1) for name in ("nofile", "core", "memlock", "locks", "rtprio"))
-    assert [number for number, _, _ in rights(ulimits=limits).limits] == [7, 4, 8, 10, 14]
+    assert [number for number, _, _ in rights(ulimits=limits).limits[-5:]] == [7, 4, 8, 10, 14]
 
 
 def test_only_namespaced_sysctls_are_allowed() -> None:

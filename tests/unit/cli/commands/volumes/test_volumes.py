@@ -53,6 +53,6 @@ def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: CliRunner
     assert ended.code == 0
     assert ended.err == (
         "These tasks will stop until east is active again, unless you move their volumes first:\n"
-        "  shop_db.1: `stackd volume move shop_data --to west`\n"
+        "  shop_db.1: `stackd volume move shop_data --node east --to west`\n"
         "  shop_mail.1, shop_mail.2: `stackd volume move shop_mail --to west`\n"
     )
