@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+
+from msgspec.structs import replace
+
 from stackd.engine.admit.inputs import PauseService
 from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
 from stackd.simulation.cluster import Violation
-from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image
+from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain
 from stackd.simulation.stacks import a_service
 from stackd.spec.stack import FailureAction, UpdateOrder
 
@@ -80,7 +84,25 @@ async def task_is_stopped_before_its_node_hears_of_it(driver: ScenarioDriver) ->
         raise Violation("the node accepted a task that was already stopped")
 
 
+async def member_is_lost_while_another_moves(driver: ScenarioDriver) -> None:
+    """Crash one member while the other waits for a node to move to. That one stays beyond the deadline of its move."""
+    service = with_deadline(with_start_first_drain(a_service(replicas=2)), 20.0)
+    await driver.deploy(replace(service, settings=replace(service.settings, update_group="db")))
+    await asyncio.sleep(10.0)
+    moving, other = driver.running
+    await driver.set_availability(other, Availability.PAUSE)
+    await driver.set_availability(moving, Availability.DRAIN)
+    await driver.until(lambda: driver.tasks_in(TaskState.PENDING), "the move has begun")
+    driver.crash(other)
+    await asyncio.sleep(60.0)
+    if [task.id for task in driver.running] != [moving.id]:
+        raise Violation("a move stopped the last member")
+    await driver.set_availability(other, Availability.ACTIVE)
+    await driver.cluster.wait_converged()
+
+
 UPDATE_SCENARIOS = (
+    member_is_lost_while_another_moves,
     task_is_stopped_before_its_node_hears_of_it,
     release_crashes_after_its_monitor_period,
     stopped_service_starts_with_a_bad_release,
