@@ -18,7 +18,7 @@ class Cluster(Protocol):
 
 
 class User(Protocol):
-    """Whoever has asked for the deployment."""
+    """The user or program that has asked for the deployment."""
 
     def note(self, text: str) -> None: ...
     def warn(self, warnings: Sequence[WarningView]) -> None: ...
