@@ -90,7 +90,7 @@ def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[A
         raise StackdError(
             "api.host.no_certificate",
             message,
-            hint="issue a client certificate with `stackd cluster ca user`, and pass its file with --context",
+            hint="issue a client certificate with `stackd user add`, and pass its file with --context",
         )
     from stackd.api.transport.remote_channel import open_channel
 

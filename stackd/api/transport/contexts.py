@@ -1,6 +1,6 @@
 """Contexts for remote access to a cluster. A context is a file with the manager addresses, a client certificate and its key.
 
-`stackd cluster ca user` creates a context. `--context NAME` loads `$XDG_CONFIG_HOME/stackd/contexts/NAME.json`, and `--context
+`stackd user add` creates a context. `--context NAME` loads `$XDG_CONFIG_HOME/stackd/contexts/NAME.json`, and `--context
 PATH` loads the given file. The file authenticates its holder as that user, so only its owner may have access to it.
 
 A *user token* is a context encoded as one line, for CI jobs: `STACKD_CONTEXT=STKU-1-...`. It isn't a separate authentication
@@ -65,7 +65,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         """
         certificate = self.certificate.encode()
         if read_certificate(certificate).expired(now):
-            hint = "ask a cluster admin to issue a new certificate with `stackd cluster ca user`"
+            hint = "ask a cluster admin to issue a new certificate with `stackd user add`"
             raise StackdError("cli.context.expired", f"the certificate of {self.name} has expired", hint=hint)
         return TlsMaterial(certificate, self.key.encode(), self.roots.encode())
 
@@ -110,7 +110,7 @@ def _decode_token(token: str) -> Context:
         content = unpack.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), TOKEN_MAX_BYTES)
         return _validate_context(_decode(content), "the user token")
     except (ValueError, zlib.error, msgspec.DecodeError) as error:
-        hint = "use the complete line printed by `stackd cluster ca user NAME --role ROLE --token`"
+        hint = "use the complete line printed by `stackd user add NAME --role ROLE --token`"
         raise StackdError("cli.context.damaged", "the user token is truncated or corrupt", hint=hint) from error
 
 
@@ -122,7 +122,7 @@ def read_context(path: Path) -> Context:
             if context.key:
                 _check_mode(path, os.fstat(file.fileno()).st_mode)
     except OSError as error:
-        hint = "run `stackd cluster ca user NAME --role ROLE --out FILE` to create a context"
+        hint = "run `stackd user add NAME --role ROLE --out FILE` to create a context"
         raise NotFound("cli.context.unknown", f"cannot read context file {path}: {error.strerror}", hint=hint) from error
     except msgspec.DecodeError as error:
         raise StackdError("cli.context.damaged", f"{path} is not a valid context: {error}") from error

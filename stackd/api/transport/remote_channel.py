@@ -38,7 +38,7 @@ def open_channel(addresses: Sequence[str], material: TlsMaterial) -> tuple[Any, 
         channel.close()
         refused = refused or (reason and f"cannot connect to the manager at {address}: {reason}")
     if refused:
-        hint = "the root CA may have been rotated; ask an admin to issue a new context with `stackd cluster ca user`"
+        hint = "the root CA may have been rotated; ask an admin to issue a new context with `stackd user add`"
         raise Unavailable("api.manager.unreachable", refused, hint=hint)
     raise Unavailable(
         "api.manager.unreachable",

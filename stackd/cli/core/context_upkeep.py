@@ -73,7 +73,7 @@ def _renewal_hint(context: Context, is_token: bool) -> str:
     command = renewal_command(context.name, context.role, lifetime(certificate) if certificate else 0)
     identity = read_certificate(certificate).identity if certificate else None
     is_plain = isinstance(identity, UserIdentity) and not identity.is_limited
-    options = "" if is_plain else " with the user's restrictions, which `stackd cluster ca users` lists"
+    options = "" if is_plain else " with the user's restrictions, which `stackd user ls` lists"
     return f"ask a cluster admin to run `{command}{' --token' if is_token else ''}`{options}"
 
 

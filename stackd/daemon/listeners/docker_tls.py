@@ -1,4 +1,4 @@
-"""The TLS port of the Docker-compatible API, for users with a cluster certificate (`stackd cluster ca user`).
+"""The TLS port of the Docker-compatible API, for users with a cluster certificate (`stackd user add`).
 
 The Docker CLI verifies the server's host name, so this port has its own server certificate.
 """

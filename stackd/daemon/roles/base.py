@@ -90,7 +90,7 @@ NO_CLUSTER = Refused(
 NOT_A_MANAGER = Refused(
     "daemon.not_a_manager",
     "this node is a worker and cannot handle cluster commands",
-    hint="run the command on a manager, or use --context with a context from `stackd cluster ca user`",
+    hint="run the command on a manager, or use --context with a context from `stackd user add`",
 )
 REMOVED = Refused(
     "daemon.removed",

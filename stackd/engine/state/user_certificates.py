@@ -29,4 +29,4 @@ def is_expiry_near(until: Instant, life_ns: int, now: Instant) -> bool:
 def renewal_command(name: str, role: str, life_ns: int) -> str:
     """Return the command that issues an unrestricted user another certificate with the same lifetime."""
     expiry = "" if life_ns in (0, DEFAULT_LIFE_NS) else f" --expiry {max(1, life_ns // HOUR)}h"
-    return f"stackd cluster ca user {name} --role {role}{expiry}"
+    return f"stackd user add {name} --role {role}{expiry}"

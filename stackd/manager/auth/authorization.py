@@ -243,7 +243,7 @@ class Authorizer:
                 return
             case PrincipalKind.CERTIFICATE:
                 if (user := self._view().users.get(principal.name)) is None:
-                    raise _denied(f"user {principal.name} does not exist", "run `stackd cluster ca user` to add the user")
+                    raise _denied(f"user {principal.name} does not exist", "run `stackd user add` to add the user")
                 if caller.generation not in (0, generation_of(user)):
                     message = f"this certificate or session was revoked when user {principal.name} was removed"
                     raise _denied(message, "ask a cluster admin for a new certificate or session")

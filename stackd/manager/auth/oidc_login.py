@@ -98,5 +98,5 @@ class OidcLogin:
 
 
 def _refused(request: OidcLoginRequest, reason: str) -> Refused:
-    hint = "ask a cluster admin to check the user in `stackd cluster ca users` and the refused login in `stackd events --audit`"
+    hint = "ask a cluster admin to check the user in `stackd user ls` and the refused login in `stackd events --audit`"
     return Refused("login.refused", f"cannot log in as {request.user[:64]!r}: {reason}", hint=hint)

@@ -65,7 +65,7 @@ def session_of(view: View, cookie: str, now: Instant) -> SignIn | None:
 def user_named(view: View, name: str) -> User:
     """Return a user. Raises NotFound("cluster.user.unknown")."""
     if (user := view.users.get(name)) is None:
-        hint = f"create the user with `stackd cluster ca user {name}`"
+        hint = f"create the user with `stackd user add {name} --role ROLE`"
         raise NotFound("cluster.user.unknown", f'user "{name}" not found', hint=hint)
     return user
 
@@ -125,7 +125,7 @@ class SignInHandlers:
                 raise Refused("api.access.denied", f"only an admin may access the sign-ins of {name}")
             name = caller.principal.name
         elif name and name not in view.users:
-            raise NotFound("cluster.user.unknown", f'user "{name}" not found', hint="run `stackd cluster ca users`")
+            raise NotFound("cluster.user.unknown", f'user "{name}" not found', hint="run `stackd user ls`")
         found = {one.id: one for one in view.sign_ins.values() if one.until > now and name in ("", one.user)}
         if unknown := [id for id in request.ids if id not in found]:
             raise NotFound("dashboard.sign_in.unknown", f'sign-in "{unknown[0]}" not found', hint="run `stackd ui ls`")

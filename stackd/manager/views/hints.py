@@ -53,7 +53,7 @@ ADVICE = (
     ),
     _advice(
         r"unhealthy container",
-        "fix the application or its health check; run `stackd service logs {service}` to see the log",
+        "fix the application or its health check; run `stackd logs {service}` to see the log",
     ),
     _advice(
         r"out of memory|memory limit",

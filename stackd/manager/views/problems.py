@@ -278,7 +278,7 @@ def _last_event(view: View, kind: str, subject: str) -> Instant:
 
 
 def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
-    logs = f"run `stackd service logs {service.name}` to see the log"
+    logs = f"run `stackd logs {service.name}` to see the log"
     if trouble.task is not None and view.status_of(trouble.task.id).has_broken_credentials:
         return REPAIR_CREDENTIALS.format(node=node_name(view, trouble.task.node_id))
     advice = (

@@ -28,7 +28,7 @@ def user_problems(view: View) -> Iterator[ProblemView]:
                 subject=user.name,
                 what=f"other people's CI jobs can log in as {user.name}",
                 why=f"anybody can get tokens from {user.oidc.issuer}, and no claim names a repository or its owner",
-                next=f"run `stackd cluster ca user {user.name} --rm`, and add the user again with `--claim {claim}=VALUE`",
+                next=f"run `stackd user rm {user.name}`, and add the user again with `--claim {claim}=VALUE`",
             )
 
 
@@ -52,7 +52,7 @@ def user_expiry_problems(view: View, now: Instant) -> Iterator[ProblemView]:
             kind="certificate",
             subject=f"user {user.name}",
             what=f"the context or token of user {user.name} {end}",
-            next=f"run `{renew}`, with --token for CI; or remove the user with `stackd cluster ca user {user.name} --rm`",
+            next=f"run `{renew}`, with --token for CI; or remove the user with `stackd user rm {user.name}`",
             remind_daily=0 < latest.until - now < REMINDERS_NS,
         )
 

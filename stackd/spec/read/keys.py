@@ -195,7 +195,7 @@ OBJECT_EXTENSION = _keys(
 _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config restart_policy resources placement labels")
 
 _SERVICE_WITHOUT_EFFECT = {
-    "attach": "use `stackd service logs` to see the output of all tasks",
+    "attach": "use `stackd logs` to see the output of all tasks",
     "build": "only `stackd apply --build` builds images",
     "develop": "only `docker compose watch` uses this key",
     "external_links": "services on the same network reach each other by name",

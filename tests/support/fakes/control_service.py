@@ -149,7 +149,7 @@ def a_problem(**fields: Any) -> ProblemView:
         what="shop_web.1 failed 3 times",
         why="task: non-zero exit (1)",
         evidence=("no such table: carts",),
-        next="`stackd service logs shop_web` shows its log",
+        next="`stackd logs shop_web` shows its log",
     )
     return msgspec.structs.replace(problem, **fields)
 

@@ -40,14 +40,12 @@ from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.values import UserRole
 from stackd.security.identity import NodeKey
 
-_ISSUE_COMMAND = "`stackd cluster ca user NAME --role ROLE`"
+_ISSUE_COMMAND = "`stackd user add NAME --role ROLE`"
 
 
 @click.group(
     cls=Group,
-    epilog=example(
-        "stackd cluster ca info", "stackd cluster ca rotate", "stackd cluster ca user ann --role viewer --out ann.json"
-    ),
+    epilog=example("stackd cluster ca info", "stackd cluster ca rotate"),
 )
 def ca() -> None:
     """Manage the cluster CA and user certificates."""

@@ -1,4 +1,4 @@
-"""The options of `stackd cluster ca user` that restrict a user: the limit to some stacks, and the login with an OIDC token."""
+"""The options of `stackd user add` that restrict a user: the limit to some stacks, and the login with an OIDC token."""
 
 from __future__ import annotations
 

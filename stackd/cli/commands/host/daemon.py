@@ -149,8 +149,7 @@ def up(
     "docker_address",
     default="",
     metavar="HOST[:PORT]",
-    help="Address on which a manager serves the Docker API to clients with a `cluster ca user` certificate (default: "
-    "disabled).",
+    help="Address on which a manager serves the Docker API to clients with a `user add` certificate (default: disabled).",
 )
 @click.option(
     "--hooks-addr",

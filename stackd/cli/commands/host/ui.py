@@ -90,7 +90,7 @@ async def _serve(invocation: Invocation, port: int, *, opens: bool) -> None:
 def invite(invocation: Invocation, user: str, stay: Duration) -> None:
     """Print a dashboard sign-in link and QR code for USER.
 
-    The link works once and expires in an hour. USER must be listed in `stackd cluster ca users`; the session has that user's
+    The link works once and expires in an hour. USER must be listed in `stackd user ls`; the session has that user's
     permissions. It needs `stackd cluster update --dashboard HOST`, unless you run it on a manager whose daemon has --ui-addr.
     """
     found = _invitation(invocation, user, stay / SECOND)

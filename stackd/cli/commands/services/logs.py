@@ -1,4 +1,4 @@
-"""`stackd service logs`: print the merged logs of a service, a stack or a task."""
+"""`stackd logs`: print the merged logs of a service, a stack or a task."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ from stackd.util.line_pattern import LinePattern
 
 @click.command(
     epilog=example(
-        "stackd service logs hello_web --follow --tail 20",
-        "stackd service logs hello_web --since 10m",
+        "stackd logs hello_web --follow --tail 20",
+        "stackd logs hello_web --since 10m",
         "stackd logs shop --since 2d --until 1d --grep 'KeyError|timed out'",
     )
 )
@@ -202,7 +202,7 @@ class _JsonFormatter:
 
 
 class _TextFormatter:
-    """Formats the lines of `stackd service logs` with a task@node prefix, padded to the widest prefix seen so far. Control
+    """Formats the lines of `stackd logs` with a task@node prefix, padded to the widest prefix seen so far. Control
     characters are escaped in the prefix and in warnings, but not in the task's own output.
     """
 

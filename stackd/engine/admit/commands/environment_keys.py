@@ -76,7 +76,7 @@ def _with_bindings(draft: Draft, environment: EnvironmentKey, given: ChangeEnvir
     for name in (name for name in given.sources if name not in draft.sources):
         raise Refusal("source.not_found", f'there is no source "{name}"', "run `stackd source ls`")
     for name in (name for name in given.users if name not in draft.users):
-        raise Refusal("cluster.user.unknown", f'no user named "{name}"', "run `stackd cluster ca users` to list the users")
+        raise Refusal("cluster.user.unknown", f'no user named "{name}"', "run `stackd user ls` to list the users")
 
     def changed(present: tuple[str, ...], named: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(sorted(set(present) - set(named) if given.unbind else {*present, *named}))

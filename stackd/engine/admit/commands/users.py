@@ -72,9 +72,7 @@ def record_certificate(draft: Draft, given: ReportUserCertificate) -> Applied:
 def remove_user(draft: Draft, given: RemoveUser) -> Applied:
     """Remove a remote user, which revokes all of the user's certificates and sign-ins."""
     if given.name not in draft.users:
-        raise Refusal(
-            "cluster.user.unknown", f'no user named "{given.name}"', "run `stackd cluster ca users` to list the users"
-        )
+        raise Refusal("cluster.user.unknown", f'no user named "{given.name}"', "run `stackd user ls` to list the users")
     draft.delete(User, given.name)
     unbind_removed(draft)
     end_sign_ins(draft, "the user was removed", user=given.name)
@@ -90,7 +88,7 @@ def _check_restrictions(given: PutUser, present: User | None) -> None:
     if given.role is UserRole.ADMIN and (given.limit or given.oidc):
         message = "an admin cannot have --stacks or --issuer, because an admin can issue any certificate"
         raise Refusal("cluster.user.limit", message, "use the role deployer or viewer")
-    remove = f"or remove the user first with `stackd cluster ca user {given.name} --rm`"
+    remove = f"or remove the user first with `stackd user rm {given.name}`"
     if present is not None and present.limit is not None and given.limit is None:
         message = f"user {given.name} is limited to the stacks {present.limit}"
         raise Refusal("cluster.user.limit", message, f"repeat --stacks, {remove}")

@@ -55,7 +55,7 @@ def test_failed_rollout_error_includes_the_last_log_line_and_a_hint() -> None:
     with pytest.raises(RolloutFailed) as caught:
         wait_for(control, NullProgress(), EXPECTED, Duration(MINUTE))
     assert caught.value.message == 'shop_web.1 failed and is not restarted (its log ends with "no such table: carts")'
-    assert caught.value.hint == "`stackd service logs shop_web` shows its log"
+    assert caught.value.hint == "`stackd logs shop_web` shows its log"
 
 
 def disconnect_after_idle() -> Iterator[Services]:

@@ -113,14 +113,14 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "shop_web.1 failed 3 times",
         "task: non-zero exit (3)",
         "0 of 1 task running",
-        "run `stackd service logs shop_web` to see the log",
+        "run `stackd logs shop_web` to see the log",
     ),
     "failing health check": (
         fails("task: non-zero exit (143): unhealthy container: connection refused", exit_code=143),
         "shop_web.1 failed 3 times",
         "task: non-zero exit (143): unhealthy container: connection refused",
         "0 of 1 task running",
-        "fix the application or its health check; run `stackd service logs shop_web` to see the log",
+        "fix the application or its health check; run `stackd logs shop_web` to see the log",
     ),
     "full disk": (
         full_disk,

@@ -64,7 +64,7 @@ def test_crash_loop_problem_shows_the_first_failure_time_and_last_log_lines() ->
         cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)")
         cluster.until(lambda: len(cluster.running()) == 1)
     assert the_problem(cluster).since == found.since
-    assert "stackd service logs shop_web" in found.next
+    assert "stackd logs shop_web" in found.next
     assert found.revision.startswith("commit-")
 
 

@@ -223,7 +223,7 @@ def test_ca_rotate_lists_the_users_whose_client_certificates_must_be_reissued(st
         UserView(name=name, role=role, created_at=None) for name, role in (("ann", "admin"), ("bob", "viewer"))
     ]
     ended = stackd("cluster", "ca", "rotate", "--detach")
-    assert "reissue them for ann (admin), bob (viewer): `stackd cluster ca user NAME --role ROLE`" in ended.err
+    assert "reissue them for ann (admin), bob (viewer): `stackd user add NAME --role ROLE`" in ended.err
 
 
 def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: CliRunner) -> None:

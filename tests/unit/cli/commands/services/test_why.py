@@ -55,7 +55,7 @@ def test_why_command_shows_why_each_node_cannot_run_a_task_with_fixes_and_task_h
     assert stackd("why", "shop_web").out == (
         "problem: shop_web.1 failed 3 times: task: non-zero exit (1) (about a minute ago)\n"
         "  now: 2 of 3 tasks run\n"
-        "  hint: `stackd service logs shop_web` shows its log\n"
+        "  hint: `stackd logs shop_web` shows its log\n"
         "\n"
         "shop_web.3 and 1 more: no suitable node (about a minute ago)\n"
         "NODE   WHY NOT                   WHAT WOULD HELP\n"

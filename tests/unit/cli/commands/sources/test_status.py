@@ -67,7 +67,7 @@ def test_status_prints_problems_first_with_log_lines_and_a_hint(stackd: CliRunne
         "problem: shop_web.1 failed 3 times: task: non-zero exit (1) (about a minute ago)\n"
         "  | no such table: carts\n"
         "  last changed by 8c0d2e1f9a7b: shop/stack.yaml:6\n"
-        "  hint: `stackd service logs shop_web` shows its log"
+        "  hint: `stackd logs shop_web` shows its log"
     )
     assert warning == "warning: services are apart"
 
