@@ -39,7 +39,6 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     logging.basicConfig(level=logging.ERROR)
-    gc.freeze()
     gc.set_threshold(50_000)
     samples = run(age(options.days, options.seed), grain=0.25)
     print("Every stack deploys, rolls back and restores.")

@@ -3,6 +3,7 @@
 import gc
 import sys
 from collections import Counter, deque
+from functools import cache
 
 from stackd.base.records import encode
 
@@ -13,7 +14,16 @@ TOLERANCE, SLACK = 0.02, 10
 """The share and the amount by which a level figure may exceed its earlier maximum. Numbers in names get longer, for example."""
 
 
+def _empty_bounded_caches():
+    """Empty each `lru_cache` that has a maximum size. The largest take more than three years to fill."""
+    kind = type(cache(len))
+    for one in gc.get_objects():
+        if type(one) is kind and one.cache_info().maxsize is not None:
+            one.cache_clear()
+
+
 def measure(world):
+    _empty_bounded_caches()
     gc.collect()
     found = Counter({MEMORY: sys.getallocatedblocks() // 1000})
     tables = world.cluster.view.tables
