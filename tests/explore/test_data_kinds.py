@@ -9,7 +9,12 @@ from tests.explore.shapes import SHAPES
 
 
 @pytest.mark.parametrize(
-    "scenario", ["folder lose-node return-node drain copy-folder", "anonymous move-without-room move lose-node return-node"]
+    "scenario",
+    [
+        "folder lose-node return-node drain copy-folder",
+        "anonymous move-without-room move lose-node return-node",
+        "anonymous kill-task move",
+    ],
 )
 def test_a_database_keeps_its_rows(scenario):
     assert replay(scenario) == {}

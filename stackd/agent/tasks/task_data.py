@@ -28,6 +28,12 @@ def data_names(assignment: Assignment, spec: TaskSpec, status: TaskStatus) -> tu
     return tuple(dict.fromkeys((*volume_names(assignment, spec), *writable_folders(spec), *(one.name for one in status.data))))
 
 
+def may_get_volume(task: TaskProgress, name: str) -> bool:
+    """Return True for a kept anonymous volume of an unprepared task's replica. Only its image can tell whether it mounts it."""
+    replica = f"{task.assignment.service}.{task.assignment.slot}"
+    return task.status.state < TaskState.READY and name.rpartition(".")[0] == replica
+
+
 async def check_data(task: TaskProgress, inventory: VolumeInventory) -> None:
     """Raise TaskFault unless the task's data is what the cluster has recorded. Report the volumes that it will create."""
     await inventory.check(data_names(task.assignment, task.spec, task.status))

@@ -25,7 +25,7 @@ from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
-from stackd.agent.tasks.task_data import check_data, data_names, find_data
+from stackd.agent.tasks.task_data import check_data, data_names, find_data, may_get_volume
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
@@ -407,7 +407,7 @@ class TaskSet:
         return any((other.stack, other.service) == service for other in stopping)
 
     def _uses_locked_volume(self, task: TaskProgress) -> bool:
-        return any(locks > 0 and _uses(task, name) for name, locks in self._volume_locks.items())
+        return any(_uses(task, name) or may_get_volume(task, name) for name, locks in self._volume_locks.items() if locks > 0)
 
     def _on_status(self, status: TaskStatus) -> None:
         self._status_changed.set()
