@@ -56,6 +56,7 @@ SCENARIOS = {
     "web.docker.at-once.monitor.rollback slow-crash +add-service": "a later crash doesn't reopen an overtaken commit",
     "web.no-check.at-once.volume.route relabel": "requests wait during a release although one replica has no node",
     "web.volume lose-node scale-down": "scaling down removes the replica whose data is away",
+    "usual lose-node +return-node": "after a reboot, a task gets requests only once it listens",
 }
 
 

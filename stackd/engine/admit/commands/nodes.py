@@ -217,6 +217,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         container_id=reported.container_id or before.container_id,
         data=reported.data or before.data,
         new_volumes=reported.new_volumes or before.new_volumes,
+        # A node that has rebooted no longer knows what the task served.
+        listeners=(reported.listeners or before.listeners) if is_terminal(reported.state) else reported.listeners,
         reason="",
     )
     draft.put(status)
