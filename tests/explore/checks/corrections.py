@@ -28,9 +28,13 @@ class Corrections(Check):
     def exited(self, process):
         """Notice an outage that outlasts the commit. It fails an update for good, but a mere change of scale recovers."""
         if self._due and (process.build, process.exit_code) == (self._due.build, KILLED):
-            is_update = len({(one.build, one.secret) for one in self.run.commits.values()}) > 1
+            is_update = len({(one.build, one.secret, self._has_members(one)) for one in self.run.commits.values()}) > 1
             if self.exempt(self.run.has_done("outage") and (is_update or self.shape.reverts), "one of its new tasks is killed"):
                 self._due = None
+
+    def _has_members(self, release):
+        """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
+        return self.shape.members or (self.shape.has_line and self.shape.has_volume and release.replicas > 1)
 
     def committed(self, release):
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
@@ -44,7 +48,9 @@ class Corrections(Check):
             self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
-        if self.exempt(self.shape.members and self.run.awaits_data(), "A release of members waits for a missing one"):
+        if self.exempt(
+            self._has_members(self.run.release) and self.run.awaits_data(), "A release of members waits for a missing one"
+        ):
             return
         release, self._due = self._due, None
         if release and release.is_good:
