@@ -190,8 +190,6 @@ class SimulatedWorld:
         has_new_routes = self._shape.has_route and self._routes.notice(changes)
         if not writer.is_leader:
             return  # it is replaying its log
-        if has_new_routes:
-            self.listener("routes_changed")
         if any(isinstance(row, Service) for row in changes.puts) or any(table == "services" for table, _ in changes.deletes):
             view, before = writer.view, self.definitions
             self.definitions = {
@@ -202,6 +200,8 @@ class SimulatedWorld:
             for name in before | self.definitions:
                 if before.get(name) != self.definitions.get(name):
                     self.listener("redefined", name, before.get(name), self.definitions.get(name))
+        if has_new_routes:
+            self.listener("routes_changed")
 
     async def call(self, method, request):
         await self._manager.writer.wait_ready()
@@ -376,7 +376,8 @@ def _listening_behaviour(build, watched_seconds):
 
 
 def _definition(container, settings):
-    return Definition(_parse_image(container.image)[1], settings.replicas, tuple(one.digest for one in container.secrets))
+    secrets = tuple(one.digest for one in container.secrets)
+    return Definition(_parse_image(container.image)[1], settings.replicas, secrets, settings.max_crashes)
 
 
 def _parse_image(image):

@@ -35,6 +35,7 @@ class Definition(NamedTuple):
     build: Build
     replicas: int
     secrets: tuple = ()
+    max_crashes: int = 0
 
 
 @dataclass
