@@ -13,6 +13,7 @@ class Corrections(Check):
         super().__init__(run)
         self._due = None
         """The release that must be in effect once the cluster has settled."""
+        self._was_data_cut_off = False
 
     def step_began(self, step):
         if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
@@ -21,6 +22,8 @@ class Corrections(Check):
             self._due = None
 
     def node_left(self, node):
+        has_all_data = self.shape.has_data and {one.node for one in self.run.running("web")} <= {node}
+        self._was_data_cut_off |= self.exempt(has_all_data and self.run.is_doing("partition"), "no replica has a node")
         has_migration = any(one.node == node for one in self.run.running("migrate"))
         if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "its migration loses its node"):
             self._due = None
@@ -44,7 +47,11 @@ class Corrections(Check):
         self._due = release
 
     async def settled(self):
-        if self.exempt(not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"):
+        has_timed_out = self._was_data_cut_off and "which is down" in (await self.run.history())[0].message
+        self._was_data_cut_off = False
+        if self.exempt(
+            has_timed_out or not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"
+        ):
             self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
