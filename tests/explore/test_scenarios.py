@@ -57,6 +57,7 @@ SCENARIOS = {
     "web.no-check.at-once.volume.route relabel": "requests wait during a release although one replica has no node",
     "web.volume lose-node scale-down": "scaling down removes the replica whose data is away",
     "usual lose-node +return-node": "after a reboot, a task gets requests only once it listens",
+    "moved-data restore-cluster stop": "a stop reaches a task that the restored cluster doesn't know",
 }
 
 

@@ -83,7 +83,8 @@ class ExpectedCopy(Record):
     - `mark`: the mark that the node should write, or None while the copy has no identity yet.
     - `confirmed`: the mark that the disk is known to have had. If there is a `mark` but none is confirmed, the copy is new, or
       a user has just chosen it, so anything on the disk is accepted.
-    - `is_disputed`: a user must choose between copies. Until then, the node keeps the tasks that run on this one.
+    - `is_disputed`: a user must choose between copies. Until then, the node keeps the tasks that run on this one. It is
+      False while all the volume's services are stopped.
     """
 
     name: str

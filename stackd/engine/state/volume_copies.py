@@ -120,10 +120,16 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name) if tracks_identity(view) else ()
     copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
     return tuple(
-        replace(expectation_of(copy), is_disputed=is_disputed(copy))
+        replace(expectation_of(copy), is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name))
         for copy in copies
         if copy.since and not copy.removing and "{{" not in copy.name
     )
+
+
+def _are_users_stopped(view: View, name: str) -> bool:
+    holders = (holder for copy in view.copies_of(name) for holder in copy.holders)
+    services = [service for one in holders if (service := view.service_named(one.service))]
+    return bool(services) and all(one.stop for one in services)
 
 
 def unclaimed_copies(view: View, name: str) -> list[Volume]:

@@ -229,6 +229,9 @@ class Dispatcher:
                         session.touch_volumes()
                 case _:
                     pass
+        if any(isinstance(row, Service) and row.stop for row in changes.puts):
+            for session in self._sessions.values():  # any node may keep a task of it on a disputed copy
+                session.touch_volumes()
         for table, key in changes.deletes:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
                 self._touch(node_id, TaskId(key))
