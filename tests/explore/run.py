@@ -100,10 +100,15 @@ class Run:
 
     def awaits_data(self):
         """Return True if a replica's data is on a node that is away, or only a person or the backup target can provide it."""
-        if self.shape.has_rows and self.world.is_data_in_doubt():
+        if self.shape.has_rows and (self.world.is_data_in_doubt() or self._has_moved_away()):
             return True
         homes = {one.slot: one.node for one in self.world.processes() if (one.stack, one.role) == (STACK, "web")}
         return self.shape.has_data and not self.away.isdisjoint(homes.values())
+
+    def _has_moved_away(self):
+        """Return True if the destination of a finished move has left before the database started there."""
+        has_moved = any(one.arguments[:2] == ("volume", "move") and one.exit_code == 0 for one in self.commands)
+        return has_moved and not self.running("web") and self.world.written in map(self.world.rows_on, self.away)
 
     async def history(self, source=SOURCE):
         """Return the deployments that `stackd history` lists, newest first, without those of other stacks alone."""
