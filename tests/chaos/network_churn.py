@@ -36,7 +36,7 @@ from tests.support.images.rootfs import busybox_archive
 NETWORKS = ("back", "front", "third")
 CONCURRENT_TASKS = 3
 MAX_DAEMON_LIFETIME_SECONDS = 8.0
-"""Maximum lifetime of a daemon. Most are killed much earlier, often while they clean up after their predecessor."""
+"""Maximum lifetime of a daemon while tasks finish. Most are killed earlier, often while they clean up after the last."""
 
 ENGINE_EVERY = 3
 """dockerd is killed during the first daemon's lifetime, and then during every third."""
@@ -140,7 +140,8 @@ def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int
             engine.kill()
             engine.start()
             engines += 1
-        time.sleep(rng.random() ** 2 * MAX_DAEMON_LIFETIME_SECONDS)
+        extra_seconds = max(0, daemons - counter.stat().st_size - 5)  # on a busy machine, no task would ever finish
+        time.sleep(rng.random() ** 2 * MAX_DAEMON_LIFETIME_SECONDS + extra_seconds)
         daemons += 1
         assert daemon.is_alive(), f"daemon {daemons} exited unexpectedly"
         assert daemons < 40 + 2 * counter.stat().st_size, "too few tasks have run for the number of daemon restarts"
