@@ -101,7 +101,7 @@ def test_host_home_directories_and_password_hashes_are_hidden_by_default(tmp_pat
         (home / "note").write_text("private")
 
         async def script(bench: ProcessHarness) -> None:
-            _, output = await bench.ended(sh(f"cd /ho*e; cat ./{home.name}/note; ls -A; grep -c '[$]' /etc/shadow"))
+            _, output = await bench.ended(sh(f"cd /ho*e; cat ./{home.name}/note 2>&1; ls -A; grep -c '[$]' /etc/shadow"))
             assert output.splitlines()[1:] == ["0"]
             _, output = await bench.ended(sh("cat note; echo more > note; cat note", working_dir=str(home)))
             assert output == "privatemore"
