@@ -14,6 +14,7 @@ class Restores(Check):
         super().__init__(run)
         self._builds = {0}
         self._former_clients = []
+        self._checked_rollbacks = 0
 
     @staticmethod
     def applies_to(shape):
@@ -40,12 +41,19 @@ class Restores(Check):
             self.require(_migrations(world.written) in saved, "a new build starts without a snapshot", process)
         self._builds.add(number)
         if process.role == "web" and world.written != world.rows_on(process.node) == world.undone_to:
-            self.require(all(one.exit_code is not None for one in self._former_clients), "a client has outlived its data")
+            self._check_clients()
             if self.exempt(
                 self.run.has_done("lose-disk", "reset-disk"), "When a disk disagrees", "guides/volumes-and-backups.md"
             ):
                 return
             self.require(world.written in (one.rows for one in world.disk(process.node).values()), "the replaced data is lost")
+
+    def _check_clients(self):
+        """Check each rollback once. A later `volume restore` brings the same rows, but stops only the volume's users."""
+        rollbacks = sum("--with-data" in one.arguments for one in self.run.commands)
+        if rollbacks > self._checked_rollbacks:
+            self.require(all(one.exit_code is not None for one in self._former_clients), "a client has outlived its data")
+        self._checked_rollbacks = rollbacks
 
     def exited(self, process):
         if (process.stack, process.role) == (STACK, "web"):
