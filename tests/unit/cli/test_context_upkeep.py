@@ -23,7 +23,9 @@ def a_context(days=90):
 def test_the_warning_starts_thirty_days_ahead_or_in_the_last_third(days, last_quiet_day):
     context, then = a_context(days), NOW + last_quiet_day * DAY
     assert not expiry_warning(context, then, is_token=True)
-    assert f"user ci --role deployer --expiry {days * 24}h --token`" in expiry_warning(context, then + SECOND, is_token=True)
+    assert f"user add ci --role deployer --expiry {days * 24}h --token`" in expiry_warning(
+        context, then + SECOND, is_token=True
+    )
 
 
 @pytest.mark.parametrize("context", [a_context(10_000), replace(a_context(), certificate="", key="", audience="c")])
