@@ -153,7 +153,7 @@ def _run_the_report_and_a_command(shop: Shop) -> None:
 def _crash_and_rename_the_proxy(shop: Shop) -> None:
     with shop.losing_no_request():
         shop.edit("listen 80;", "lisen 80;", "nginx.conf")
-        shop.deploy("typo", code=5)
+        shop.deploy("typo", code=6)
         shop.edit("lisen 80;", "listen 80;", "nginx.conf")
         shop.edit("  proxy:\n", "  nginx:\n")
         shop.deploy("rename the proxy")
