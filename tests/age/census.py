@@ -12,6 +12,8 @@ TOTALS = STATE, MEMORY, SNAPSHOTS = "state: kB", "memory: 1000 blocks", "disk: s
 
 TOLERANCE, SLACK = 0.02, 10
 """The share and the amount by which a level figure may exceed its earlier maximum. Numbers in names get longer, for example."""
+MEMORY_SLACK = 2
+"""The same for the allocated blocks. Most of them are code, so a share would hide a leak of one object per deployment."""
 
 
 def _empty_bounded_caches():
@@ -45,6 +47,8 @@ def growing(samples):
     """Return the series whose last quarter is wholly above everything in the first half."""
     series = {name: [one.get(name, 0) for one in samples] for name in samples[-1]}
     half, quarter = len(samples) // 2, len(samples) // 4
-    return {
-        name: values for name, values in series.items() if min(values[-quarter:]) > max(values[:half]) * (1 + TOLERANCE) + SLACK
-    }
+    return {name: values for name, values in series.items() if min(values[-quarter:]) > _ceiling(name, max(values[:half]))}
+
+
+def _ceiling(name, earlier):
+    return earlier + MEMORY_SLACK if name == MEMORY else earlier * (1 + TOLERANCE) + SLACK

@@ -1,7 +1,7 @@
 """A short run of the simulated years, and the verdict on growth."""
 
 from stackd.simulation.loop import run
-from tests.age.census import growing
+from tests.age.census import MEMORY, growing
 from tests.age.life import Life
 from tests.age.world import AgeingWorld
 
@@ -20,3 +20,7 @@ def test_every_stack_deploys_rolls_back_and_restores_after_a_day():
 def test_one_entry_a_week_is_growth_but_a_full_history_or_a_sawtooth_is_not():
     samples = [{"leak": day // 7, "history": min(day, 400), "sawtooth": day % 250} for day in range(91, 1096, 91)]
     assert list(growing(samples)) == ["leak"]
+
+
+def test_one_leaked_object_per_deployment_is_growth():
+    assert list(growing([{MEMORY: (480_000 + 10 * day) // 1000} for day in range(91, 1096, 91)])) == [MEMORY]

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import sys
 from contextlib import ExitStack, asynccontextmanager
 from itertools import count
 from unittest import mock
@@ -24,6 +25,12 @@ from tests.explore.shapes import Shape
 from tests.explore.simulated import MemoryRepository, SimulatedWorld
 from tests.explore.world import Command
 from tests.support.builders.planned_source import text_tree
+
+_UNCACHED_STREAMS = {
+    "click.utils._default_text_stdout": lambda: sys.stdout,
+    "click.utils._default_text_stderr": lambda: sys.stderr,
+}
+"""Click keeps every stream that it has written to. Here, commands share the daemon's process, and each has its own streams."""
 
 
 class _NewestCommit(MemoryRepository):
@@ -69,7 +76,7 @@ class AgeingWorld(SimulatedWorld):
         elapsed = VirtualClock.elapsed
         with ExitStack() as patches:
             patches.enter_context(mock.patch.object(VirtualClock, "elapsed", lambda clock: elapsed(clock) + self._skipped))
-            for name, value in self.target.replacements().items():
+            for name, value in (self.target.replacements() | _UNCACHED_STREAMS).items():
                 patches.enter_context(mock.patch(name, value))
             async with super().running():
                 yield self
