@@ -1,0 +1,43 @@
+"""Registry credentials, and the images pushed to the cluster."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+
+
+class SealedLogin(Record):
+    """Image registry credentials, encrypted with the cluster key. `parts` names the kinds of credentials included."""
+
+    needs_level: ClassVar[int] = 4
+
+    registry: str
+    sealed: bytes
+    created_at: Instant
+    user: str = ""
+    parts: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"SealedLogin({self.registry}: {', '.join(self.parts)})"
+
+
+class PushedImage(Record):
+    """An image that a user pushed directly to the cluster's managers instead of a registry.
+
+    `content` identifies the stored image archive, and `ids` are its image IDs per platform. `renamed` is True if the archive
+    does not contain this name. `stacks` is set if a user who is restricted to some stacks pushed it, and has the patterns of
+    the stacks that may run it.
+    """
+
+    needs_level: ClassVar[int] = 4
+
+    name: str
+    content: str
+    size_bytes: int
+    pushed_at: Instant
+    ids: tuple[str, ...] = ()
+    renamed: bool = False
+    stacks: Annotated[tuple[str, ...], since(6)] = ()

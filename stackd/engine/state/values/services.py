@@ -1,0 +1,77 @@
+"""The versions and rollouts of a service, and the start conditions and addresses of its tasks."""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated
+
+from stackd.base.ids import NetworkId, SpecDigest, TaskId
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.host_policy import EVERYTHING
+from stackd.spec.stack import ServiceSettings
+
+
+class PreviousSpec(Record):
+    """The spec and settings of a service before its last change, kept for a rollback."""
+
+    spec: SpecDigest
+    settings: ServiceSettings
+    spec_version: int
+    allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
+    docker_spelling: Annotated[bytes, since(6)] = b""
+    is_unproven: Annotated[bool, since(7)] = False
+    """True if this version was replaced before it had worked."""
+
+
+class NextVersion(Record):
+    """A submitted service update that is queued until the services in its `depends_on` are ready, or a job's running
+    attempts have ended. `at` is its submission time. With `skips_run`, a job takes the version without running it.
+    """
+
+    spec: SpecDigest
+    settings: ServiceSettings
+    spec_version: int
+    at: Instant
+    allowed: tuple[str, ...] = EVERYTHING
+    skips_run: Annotated[bool, since(7)] = False
+
+
+class RolloutState(enum.StrEnum):
+    """SwarmKit's update states (semantics 8.3)."""
+
+    UPDATING = "updating"
+    PAUSED = "paused"
+    COMPLETED = "completed"
+    ROLLBACK_STARTED = "rollback_started"
+    ROLLBACK_PAUSED = "rollback_paused"
+    ROLLBACK_COMPLETED = "rollback_completed"
+
+
+ACTIVE = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
+PAUSED = frozenset({RolloutState.PAUSED, RolloutState.ROLLBACK_PAUSED})
+
+
+class StartGate(Record):
+    """The conditions for starting a task held at READY: the time `not_before`, and the task `after` having stopped.
+
+    This is SwarmKit's delayed start as stored data (semantics 9). `give_up_at` is unused and kept for compatibility with the
+    first release.
+    """
+
+    not_before: Instant
+    after: TaskId = TaskId("")
+    give_up_at: Instant = Instant(0)
+
+
+class Attachment(Record):
+    """The addresses of a task or service on one network, in CIDR notation such as "10.0.16.5/20", or "" for none.
+
+    `network` is an ID rather than a name, because a network can be recreated under the same name while old tasks are still
+    stopping.
+    """
+
+    network: NetworkId
+    v4: str = ""
+    v6: str = ""

@@ -1,0 +1,146 @@
+"""The credentials of a GitOps source, and the reasons why its commits wait or are skipped."""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated, ClassVar
+
+from stackd.base.levels import members_since, since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
+from stackd.engine.state.values.principals import Principal
+
+
+class SourceKind(enum.StrEnum):
+    DIRECTORY = "directory"
+    GIT = "git"
+
+
+class SealedCredentials(Record):
+    """Git repository credentials, encrypted with the cluster key. `parts` names the kinds of credentials included."""
+
+    sealed: bytes
+    parts: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"SealedCredentials({', '.join(self.parts)})"
+
+
+class Suspension(Record):
+    """The suspension of syncing from a GitOps source. If `until` is 0, it lasts until the source is resumed."""
+
+    at: Instant
+    principal: Principal
+    reason: str = ""
+    until: Instant = Instant(0)
+
+
+class Hold(Record):
+    """A pause in syncing a git source after a revert: `commit` is not deployed again, but any later commit is."""
+
+    commit: str
+    at: Instant
+    principal: Principal
+
+
+class Approval(Record):
+    """The approval of a git source's commit. With `at_once`, the commit is deployed even outside the deployment windows. With
+    `is_chosen`, it is promoted before any newer commit.
+    """
+
+    commit: str
+    at: Instant
+    principal: Principal
+    at_once: Annotated[bool, since(4)] = False
+    is_chosen: Annotated[bool, since(7)] = False
+
+
+class ApprovedContent(Record):
+    """The `digest` of the stacks, settings and cluster file that were last approved and deployed, most recently as `commit`."""
+
+    digest: str
+    commit: str
+
+
+class WaitReason(enum.StrEnum):
+    APPROVAL = "approval"
+    WINDOW = "window"
+    IMAGE = "image"
+    PROMOTION = "promotion"
+
+
+members_since(TAG_LOOKUPS_LEVEL, WaitReason.IMAGE)
+members_since(8, WaitReason.PROMOTION)
+
+
+class TrialState(enum.StrEnum):
+    """The reasons why a stack isn't promoted yet, worst first. With LINKED, a stack that goes with it waits at another gate."""
+
+    HOTFIX = "hotfix"
+    FAILED = "failed"
+    INCOMPLETE = "incomplete"
+    UNHEALTHY = "unhealthy"
+    ROLLING = "rolling"
+    HEALTHY = "healthy"
+    LINKED = "linked"
+
+
+_AwaitedImage = Annotated[str, since(TAG_LOOKUPS_LEVEL)]  # inside `Wait`, its field hides `since`
+
+
+class Wait(Record):
+    """A change from a GitOps source that waits for an approval, a deployment window or an `image`. It concerns one `stack`, or
+    all if that is "".
+
+    `until` is when its deployment window opens (0 if unknown), or when the wait for the image ends.
+    """
+
+    needs_level: ClassVar[int] = 4
+
+    stack: str
+    reason: WaitReason
+    until: Instant = Instant(0)
+    since: Instant = Instant(0)
+    image: _AwaitedImage = ""
+    definition: Annotated[str, since(8)] = ""
+    """The digest of the stack's waiting definition, or "" if the whole commit waits."""
+    is_approved: Annotated[bool, since(8)] = False
+    commit: Annotated[str, since(8)] = ""
+    """The commit that brought `definition`."""
+    trial: Annotated[TrialState | None, since(8)] = None
+    why: Annotated[str, since(8)] = ""
+    """With `trial`, what keeps the stack from being promoted."""
+
+    @property
+    def awaited(self) -> str:
+        """Return the words that complete "is waiting for"."""
+        if self.reason is WaitReason.PROMOTION:
+            return f"its promotion ({self.why})"
+        return {WaitReason.APPROVAL: "approval", WaitReason.WINDOW: "its deployment window"}.get(
+            self.reason, f"the image {self.image}"
+        )
+
+
+class SkippedFile(Record):
+    """A file in a git source that was not deployed, with the reason. `stack` is set if it is a stack file with an error, and is
+    empty for other kinds of files. `digest` changes when that stack is edited.
+    """
+
+    path: str
+    reason: str
+    stack: str = ""
+    digest: Annotated[str, since(8)] = ""
+
+
+class SkippedCommit(Record):
+    """A commit of a git source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
+
+    needs_level: ClassVar[int] = 5
+
+    commit: str
+    author: str = ""
+    subject: str = ""
+    error: str = ""
+    newer: str = ""
+    at: Instant = Instant(0)

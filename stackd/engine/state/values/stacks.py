@@ -1,0 +1,34 @@
+"""The owner of a stack, and the keys of its file that are not in effect."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.spec.stack import KeyEffect
+
+
+class Owner(Record):
+    """The owner of a stack: the GitOps `source` that deploys it, or "" if the stack was deployed manually."""
+
+    source: str = ""
+    file: str = ""
+
+
+class IgnoredKey(Record):
+    """A key in a stack file that is not in effect for the deployed `service` (see `spec.stack.ComposeKey`)."""
+
+    service: str
+    name: str
+    value: str
+    effect: KeyEffect
+    reason: str = ""
+
+
+class StackKeys(Record):
+    """Facts of a stack's file beside its definition: the keys that stay ignored, and the volumes marked `external`."""
+
+    stack: str
+    ignored: tuple[IgnoredKey, ...] = ()
+    external_volumes: Annotated[tuple[str, ...], since(8)] = ()
