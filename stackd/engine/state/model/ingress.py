@@ -1,0 +1,64 @@
+"""The records of the ingress's TLS certificates and pending ACME orders."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.spec.stack import ROUTES_LEVEL
+
+
+class Certificate(Record, tag="certificate"):
+    """The TLS certificate of a host name: a PEM `chain` and a private key sealed with the cluster key.
+
+    The record with the host "" is the root of the cluster's internal CA, which signs for names that are not public.
+    """
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    host: str
+    chain: bytes
+    sealed_key: bytes
+    issued_at: Instant
+    renew_at: Instant
+    until: Instant
+    directory: Annotated[str, since(8)] = ""
+    """The ACME server that issued it, if that is known."""
+    former_until: Annotated[Instant, since(8)] = Instant(0)
+    """For a renewed root, the expiry of the earlier one, which clients may still have in their trust stores."""
+
+    @property
+    def key(self) -> str:
+        return self.host
+
+    def __repr__(self) -> str:
+        return f"Certificate(host={self.host!r}, until={self.until})"
+
+
+class CertificateOrder(Record, tag="name-order"):
+    """A pending ACME order for a host name.
+
+    Ingress nodes serve `answer` for the challenge `token`. `url` is the order's URL, or "" before it is created, and
+    `sealed_key` is the certificate's future key. After an error (`trouble`), the order is retried at `next_try`. `attempts`
+    counts rejections by the ACME server.
+    """
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    host: str
+    token: str = ""
+    answer: str = ""
+    url: str = ""
+    sealed_key: bytes = b""
+    attempts: int = 0
+    trouble: str = ""
+    next_try: Instant = Instant(0)
+
+    @property
+    def key(self) -> str:
+        return self.host
+
+    def __repr__(self) -> str:
+        return f"NameOrder(host={self.host!r}, url={self.url!r}, attempts={self.attempts})"

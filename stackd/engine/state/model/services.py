@@ -1,0 +1,236 @@
+"""The records of stacks, their services and their tasks."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.data_operations import StackData
+from stackd.engine.state.environments import Preview
+from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.model.cluster import DOCKER_API_LEVEL
+from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
+from stackd.engine.state.stops import DataAtStop, Stop
+from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
+from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owner, PreviousSpec, StartGate
+from stackd.spec.stack import ROUTE_RULES_LEVEL, GenericResource, ServiceSettings, TaskSpec, UpdateOrder
+
+UPDATE_ORDER_LEVEL = 4
+"""Cluster feature level (the set of features that all managers support) from which a service update can wait for its
+`depends_on`. Below it, every change is applied at once.
+"""
+
+HANDOVER_LEVEL = 6
+"""Cluster feature level from which a removed service can keep serving its host names until its successor is ready."""
+
+
+COMPOSE_KEYS_LEVEL = 6
+"""The cluster feature level that introduced the record of a stack's ignored Compose keys."""
+
+
+class Stack(Record, tag="stack"):
+    """A deployed stack, identified by its name.
+
+    `ignored_keys` are the keys in its file that are not in effect. None means that it was deployed by an older stackd or
+    client, which ignores keys such as `network_mode` without recording them.
+    """
+
+    name: str
+    owner: Owner
+    created_at: Instant
+    updated_at: Instant
+    version: int = 0
+    revision: RevisionId = RevisionId("")
+    ignored_keys: Annotated[tuple[IgnoredKey, ...] | None, since(COMPOSE_KEYS_LEVEL)] = None
+    environment: Annotated[str, since(6)] = ""
+    preview: Annotated[Preview | None, since(6)] = None
+    suffix: Annotated[str, since(6)] = ""
+    stop: Annotated[Stop | None, since(7)] = None
+    """Set while the whole stack is stopped. New services inherit it."""
+    data: Annotated[StackData, since(7)] = StackData()
+    external_volumes: Annotated[tuple[str, ...], since(8)] = ()
+
+    @property
+    def key(self) -> str:
+        return self.name
+
+
+class Service(Record, tag="service"):
+    """The desired state of a service. `name` includes the stack prefix (`shop_web`), and `spec` is the digest of its task spec.
+
+    `version` changes with every write, and `spec_version` is the version at which the current spec was submitted. `iteration`
+    starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` lists the host paths and
+    privileges that the spec's submitter was permitted. `next` is a newer version that waits for the service's dependencies.
+    `reads_label_rules` is set once its Traefik and Caddy labels are read in full (`state.routes`).
+    """
+
+    id: ServiceId
+    stack: str
+    name: str
+    spec: SpecDigest
+    settings: ServiceSettings
+    created_at: Instant
+    updated_at: Instant
+    version: int = 0
+    spec_version: int = 0
+    previous: PreviousSpec | None = None
+    removing: bool = False
+    frozen: str = ""
+    revision: RevisionId = RevisionId("")
+    override: bool = False
+    iteration: int = 0
+    allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
+    next: Annotated[NextVersion | None, since(UPDATE_ORDER_LEVEL)] = None
+    default_executor: Annotated[str, since(6)] = ""
+    """The executor for specs that name none (see `executor_choice`)."""
+    keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
+    """True while a removed service keeps its tasks, addresses and routes for a handover or a job (`commands.handover`)."""
+    docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
+    """The spelling of the spec in a Docker client's last request. Only `docker_api.spelling` interprets it."""
+    reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
+    runs: Annotated[Runs | None, since(6)] = None
+    one_off: Annotated[OneOff | None, since(6)] = None
+    has_worked: Annotated[bool, since(7)] = False
+    """True if `spec` had worked before the last change. `update.versions` also knows whether it has since."""
+    outgoing: Annotated[tuple[PreviousSpec, ...], since(7)] = ()
+    """The versions other than `previous` that tasks still ran at the last change. Their specs last only as long as the tasks.
+    """
+    stopped_run: Annotated[StoppedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
+    skipped_run: Annotated[SkippedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
+    orders_routers: Annotated[bool, since(7)] = False
+    """True once its Traefik routers are chosen as Traefik does, and fail closed (`manager.ingress.host_plan`)."""
+    default_rule: Annotated[str, since(7)] = ""
+    """The cluster's default rule for Traefik routers when the service was last changed."""
+    knows_drain_order: Annotated[bool, since(7)] = False
+    """False until its first deployment at feature level 7. Before, `x-stackd.drain: stop-first` was stored like an unset key.
+    """
+    stop: Annotated[Stop | None, since(7)] = None
+    data_at_stop: Annotated[DataAtStop | None, since(8)] = None
+    served_at_stop: Annotated[tuple[str, ...], since(8)] = ()
+    """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
+
+    @property
+    def key(self) -> str:
+        return self.id
+
+    @property
+    def is_deployed_job(self) -> bool:
+        """Return True for a job that runs when it is deployed, such as a migration."""
+        return bool(self.iteration) and self.settings.run is None
+
+    @property
+    def current_stop(self) -> StoppedRun | None:
+        stop = self.stopped_run
+        return stop if stop is not None and stop.iteration == self.iteration and self.is_deployed_job else None
+
+    @property
+    def current_skip(self) -> SkippedRun | None:
+        skip = self.skipped_run
+        return skip if skip is not None and skip.iteration == self.iteration else None
+
+    @property
+    def is_triggered(self) -> bool:
+        """Return True for a job that runs only on a schedule or when started by hand, and not when it is deployed."""
+        return self.settings.run is not None
+
+    @property
+    def is_shutting_down(self) -> bool:
+        """Return True if the service was removed and its tasks should stop. A removed service may first keep serving until its
+        replacement is ready.
+        """
+        return self.removing and not self.keeps_serving
+
+    @property
+    def submitted(self) -> Service:
+        """Return the service as it was last submitted: with its queued update applied, if one is waiting for the service's
+        dependencies.
+        """
+        version = self.next
+        if version is None:
+            return self
+        return msgspec.structs.replace(
+            self, spec=version.spec, settings=version.settings, spec_version=version.spec_version, allowed=version.allowed
+        )
+
+
+class SpecRow(Record, tag="spec"):
+    """A content-addressed task spec, which services and tasks reference by digest.
+
+    `staged_at` is the upload time. It protects a new spec from garbage collection until its service is deployed.
+    """
+
+    digest: SpecDigest
+    spec: TaskSpec
+    staged_at: Instant = Instant(0)
+
+    @property
+    def key(self) -> str:
+        return self.digest
+
+
+class Task(Record, tag="task"):
+    """One execution of a service's spec in a slot. Replicated services use slots 1..N; global services use slot 0 and the node.
+
+    - `restarts`: the slot's restart times under this spec, as far as the restart policy counts them. They survive a leader
+      change.
+    - `rollout`: the generation of the rollout that created the task, or 0.
+    - `replaces`: the task being replaced, whose host ports and reservations this task may reuse.
+    - `version`: the state version at creation, which orders a slot's tasks even if their timestamps are equal.
+    - `attachments`: the task's addresses, one per network. They are freed when it has stopped.
+    - `generic`: the generic resources assigned on its node, by name if the node names them.
+    - `iteration`: the job iteration, or 0 if the service is not a job.
+    - `order`: overrides the update order: stop-first if both tasks cannot fit at once, start-first for a move.
+    - `overlap_until`: the deadline for stopping the old task of a move; 0 waits until this task runs.
+    - `failures`, `failing_since`: the number of earlier failed tasks of this spec in the slot, and the time of the first.
+    - `is_canary`: the task runs beside its slot's old task, until the update adopts or stops it (`update.canary`).
+    - `why_made`, `why_stopped`: short reasons that are shown to users.
+    """
+
+    id: TaskId
+    service_id: ServiceId
+    slot: int
+    spec: SpecDigest
+    desired: TaskState
+    created_at: Instant
+    node_id: NodeId = NodeId("")
+    spec_version: int = 0
+    gate: StartGate | None = None
+    restarts: tuple[Instant, ...] = ()
+    rollout: int = 0
+    replaces: TaskId = TaskId("")
+    revision: RevisionId = RevisionId("")
+    version: int = 0
+    attachments: tuple[Attachment, ...] = ()
+    generic: tuple[GenericResource, ...] = ()
+    iteration: int = 0
+    order: UpdateOrder | None = None
+    overlap_until: Instant = Instant(0)
+    failures: Annotated[int, since(2)] = 0
+    why_made: Annotated[str, since(2)] = ""
+    why_stopped: Annotated[str, since(2)] = ""
+    failing_since: Annotated[Instant, since(2)] = Instant(0)
+    is_canary: Annotated[bool, since(6)] = False
+    network_task: Annotated[TaskId, since(6)] = TaskId("")
+    """The task whose network namespace this one shares. The scheduler chooses it together with the node."""
+    is_displaced: Annotated[bool, since(7)] = False
+    """True if the task was stopped for planned work on its node, such as a drain."""
+    stranded: Annotated[Stranded | None, since(7)] = None
+    """Set from the task's eviction from a silent node until it is replaced or adopted."""
+    early_check: Annotated[EarlyCheck | None, since(7)] = None
+    short_runs: Annotated[int, since(8)] = 0
+    """The number of tasks in a row before this one that ended soon after their start (`restart_rules.count_short_runs`)."""
+    held_since: Annotated[int, since(8)] = 0
+    """The state version at which the task had to leave its node, while it stays for a migration or a member, or 0."""
+    must_serve: Annotated[tuple[str, ...], since(8)] = ()
+    """The routes and published ports that its predecessor served (`orchestrate.served_ports`)."""
+    is_withdrawn: Annotated[bool, since(8)] = False
+    """True while it gets no new connections, because it is unhealthy and another task isn't."""
+
+    @property
+    def key(self) -> str:
+        return self.id

@@ -1,0 +1,147 @@
+"""The records of GitOps sources and deployed revisions."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+from stackd.base.ids import ManifestDigest, NodeId, RevisionId, ServiceId
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Duration, Instant
+from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause
+from stackd.engine.state.releases import RELEASES_LEVEL, StackHold
+from stackd.engine.state.values import (
+    SYSTEM,
+    Approval,
+    ApprovedContent,
+    Change,
+    FailureEvidence,
+    Hold,
+    Principal,
+    RevisionState,
+    SealedCredentials,
+    SourceKind,
+    Suspension,
+)
+
+
+class Source(Record, tag="source"):
+    """A GitOps source of stacks: a directory, or a git repository with a ref and a path.
+
+    - `node`: the node that has the directory, since the same path may hold other files on another node.
+    - `moved`: the location has changed, so stacks missing there are pruned only after approval.
+    - `allowed`: the host paths and privileges that its stacks may use, or None to use the cluster's allowlist.
+    - `credentials`: the repository credentials, or None to use those of the polling host.
+    - `signers`: the keys of which one must have signed each commit, or "" if no signature is required.
+    - `reverts`: a failed commit is reverted to the last converged one.
+    - `new_names`: files such as `app.compose.yaml` count as stacks. False for a source that an earlier release added.
+    - `environment`, `suffix`: the environment whose overlays are merged into its stacks, and the text appended to their names.
+    - `after`, `after_time_ns`: deploy only commits that have been healthy for that time in the source `after` (`promotion`).
+    """
+
+    name: str
+    kind: SourceKind
+    location: str
+    ref: str = ""
+    path: str = ""
+    interval_ns: Duration = Duration(0)
+    node: Annotated[NodeId, since(2)] = NodeId("")
+    moved: Annotated[bool, since(2)] = False
+    allowed: Annotated[tuple[str, ...] | None, since(2)] = None
+    credentials: Annotated[SealedCredentials | None, since(2)] = None
+    suspension: Annotated[Suspension | None, since(2)] = None
+    hold: Annotated[Hold | None, since(2)] = None
+    needs_approval: Annotated[bool, since(2)] = False
+    approval: Annotated[Approval | None, since(2)] = None
+    signers: Annotated[str, since(4)] = ""
+    reverts: Annotated[bool, since(4)] = False
+    new_names: Annotated[bool, since(6)] = False
+    environment: Annotated[str, since(6)] = ""
+    suffix: Annotated[str, since(6)] = ""
+    after: Annotated[str, since(6)] = ""
+    after_time_ns: Annotated[Duration, since(6)] = Duration(0)
+    manages_cluster: Annotated[bool, since(7)] = False
+    held_stacks: Annotated[tuple[StackHold, ...], since(RELEASES_LEVEL)] = ()
+    approved_content: Annotated[ApprovedContent | None, since(8)] = None
+    resumed_at: Annotated[Instant, since(RELEASES_LEVEL)] = Instant(0)
+    """The time of the last `source resume`. Its change makes the poller submit a commit that it has submitted before."""
+
+    @property
+    def key(self) -> str:
+        return self.name
+
+    @property
+    def configuration(self) -> Source:
+        """Return the source as it was added or updated, without what syncs, rollbacks, pauses and approvals have recorded."""
+        unpaused = msgspec.structs.replace(self, suspension=None, hold=None, held_stacks=(), resumed_at=Instant(0))
+        return msgspec.structs.replace(unpaused, moved=False, approval=None, approved_content=None)
+
+
+class Revision(Record, tag="revision"):
+    """One deployed state of a GitOps source: a commit, a snapshot of a directory, or a manual `apply`.
+
+    - `label`: the commit ID, or a digest of the directory's content.
+    - `manifests`: the deployed stacks, or () if they are not retained.
+    - `changes`, `unlisted`: the listed changes, and the number of further changes.
+    - `back_from`: if this revision is a revert, the commit that was reverted.
+    - `approved_by`: the approver, if approval was required.
+    - `left`: the stacks whose changes were deferred.
+    - `reverts`: on failure, revert to the last converged revision.
+    - `covers_all_services`: the result includes the services that the revision did not change. Earlier releases left them out.
+    - `healthy_since`: the time since which all its services have run without a failure, or 0. It is final once the source has a
+      newer revision, and is recorded only for sources that take part in promotion.
+    - `is_preview`: its stacks were previews.
+    - `problem`: a failure of its tasks, responses or runs that keeps `healthy_since` at 0.
+    - `cause`: why it has failed or was rolled back.
+    - `has_outcomes`: outcomes were stored when it began. Other revisions are reverted only as earlier releases would have.
+    """
+
+    id: RevisionId
+    source: str
+    label: str
+    state: RevisionState
+    created_at: Instant
+    stacks: tuple[str, ...] = ()
+    services: tuple[ServiceId, ...] = ()
+    author: str = ""
+    subject: str = ""
+    message: str = ""
+    finished_at: Instant = Instant(0)
+    principal: Principal = SYSTEM
+    manifests: Annotated[tuple[ManifestDigest, ...], since(2)] = ()
+    changes: Annotated[tuple[Change, ...], since(2)] = ()
+    unlisted: Annotated[int, since(2)] = 0
+    back_from: Annotated[str, since(2)] = ""
+    approved_by: Annotated[str, since(2)] = ""
+    left: Annotated[tuple[str, ...], since(4)] = ()
+    reverts: Annotated[bool, since(4)] = False
+    evidence: Annotated[tuple[FailureEvidence, ...], since(4)] = ()
+    covers_all_services: Annotated[bool, since(6)] = False
+    healthy_since: Annotated[Instant, since(6)] = Instant(0)
+    is_preview: Annotated[bool, since(6)] = False
+    cause: Annotated[Cause | None, since(OUTCOMES_LEVEL)] = None
+    has_outcomes: Annotated[bool, since(OUTCOMES_LEVEL)] = False
+    problem: Annotated[str, since(7)] = ""
+    phases: Annotated[tuple[tuple[str, Duration], ...], since(7)] = ()
+    """The parts of its duration (`outcome.phases`)."""
+    is_undone: Annotated[bool, since(7)] = False
+    """A rollback with data has returned to an earlier revision, which has discarded what this one's migrations did."""
+    changed: Annotated[tuple[str, ...] | None, since(RELEASES_LEVEL)] = None
+    """The stacks that it released, removed or freed from a hold, and all that a user deployed. None if that wasn't recorded."""
+    held: Annotated[tuple[str, ...], since(RELEASES_LEVEL)] = ()
+    """The stacks that differ from its commit because a rollback holds. `manifests` has what they run."""
+    is_partial: Annotated[bool, since(RELEASES_LEVEL)] = False
+    """It rolls back or retries only the `changed` stacks. Their source stays at the commit `label`."""
+    promotes_stacks: Annotated[bool, since(STACK_PROMOTION_LEVEL)] = False
+    """Its commit has `promote: stack`."""
+    is_hotfix: Annotated[bool, since(STACK_PROMOTION_LEVEL)] = False
+    """A user has deployed the stacks that aren't `left` from a commit which the upstream hasn't tested."""
+    drifted: Annotated[tuple[str, ...], since(RELEASES_LEVEL)] = ()
+    """The stacks whose manual changes it has kept."""
+
+    @property
+    def key(self) -> str:
+        return self.id
