@@ -1,0 +1,47 @@
+"""Views of the ingress's settings, routes and traffic."""
+
+from __future__ import annotations
+
+from stackd.api.views.base import View
+
+
+class IngressSettingsView(View, frozen=True, kw_only=True):
+    """The settings of the ingress proxies. `header_limit` is in bytes, and `middlewares` has the names of the cluster-wide
+    Traefik middlewares.
+    """
+
+    trusted_proxies: tuple[str, ...]
+    access_log: bool
+    header_limit: int
+    middlewares: tuple[str, ...]
+    default_rule: str = ""
+
+
+class RouteTrafficView(View, frozen=True, kw_only=True):
+    """The traffic of one HTTP route in the last minute, summed over all entry (ingress) nodes. `responses` counts the responses
+    by status class, such as "5xx". The latencies are estimates of the time until the response's headers, or None if there was
+    no request.
+    """
+
+    requests_per_second: float
+    responses: dict[str, int]
+    latency_p50_seconds: float | None = None
+    latency_p95_seconds: float | None = None
+    latency_p99_seconds: float | None = None
+
+
+class NameView(View, frozen=True, kw_only=True):
+    """An ingress route from a host name and optional path to a service port. `message` explains why it isn't `served`, has no
+    HTTPS, or can't renew its certificate.
+    """
+
+    name: str
+    service: str
+    port: int
+    served: bool
+    https: bool
+    https_until: str | None = None
+    message: str = ""
+    https_renews_at: str | None = None
+    rules: tuple[str, ...] = ()
+    traffic: RouteTrafficView | None = None

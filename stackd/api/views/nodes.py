@@ -1,0 +1,61 @@
+"""Views of nodes and their disks."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.api.views.base import View
+
+
+class DiskView(View, frozen=True, kw_only=True):
+    """The file system that holds the directory `path` on a node. `filling` is set if its space or inodes are running out."""
+
+    path: str
+    used_bytes: int
+    free_bytes: int
+    percent: int
+    inodes_percent: int
+    filling: bool
+
+
+class NodeView(View, frozen=True, kw_only=True):
+    """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
+
+    `manager_status` is leader | reachable | unreachable, or "" for a worker. `self` marks the manager that handled the call.
+    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version. `unhealthy` means that the
+    `state` is disconnected although the agent is connected, because the node can't run tasks. `warnings` describe the features
+    that it lacks, such as nftables, and how to fix that. `probed` lists the kinds of traffic whose connectivity to other nodes
+    it tests: overlay | encrypted | mesh.
+    """
+
+    id: str
+    hostname: str
+    state: str
+    availability: str
+    role: str
+    manager_status: str
+    self_: bool = msgspec.field(name="self")
+    executors: tuple[str, ...]
+    engine_version: str
+    os: str
+    arch: str
+    cpus: float
+    memory_bytes: int
+    labels: dict[str, str]
+    tasks: int
+    message: str
+    address: str = ""
+    manager_address: str = ""
+    certificate_role: str = ""
+    certificate_until: str | None = None
+    version: str = ""
+    reserved_cpus: float = 0.0
+    reserved_memory_bytes: int = 0
+    disks: tuple[DiskView, ...] = ()
+    unhealthy: bool = False
+    warnings: tuple[str, ...] = ()
+    probed: tuple[str, ...] = ()
+    drain_waits_for: tuple[str, ...] = ()
+    """The running migrations that keep tasks on the drained node."""
+    awaited_members: tuple[str, ...] = ()
+    """The missing members for which others stay on it."""

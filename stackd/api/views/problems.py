@@ -1,0 +1,57 @@
+"""Views of problems and warnings."""
+
+from __future__ import annotations
+
+from stackd.api.views.base import View
+
+ACT, KNOW = "act", "know"
+"""The levels of a problem: the user must act, or should know."""
+
+NETWORK_PROBLEM = "network"
+"""The `kind` of a problem with a node's networks or executor, such as a blocked path or a reduced mode."""
+
+
+class ProblemView(View, frozen=True, kw_only=True):
+    """A problem in the cluster. `what` and `why` together form a sentence.
+
+    - `level`: act (needs an operator) | know (harmless, or may resolve itself).
+    - `kind`: failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand | starting | port for services,
+      otherwise node | source | held-back | warning. `code` is the error code.
+    - `evidence`: what a task printed: the end of its log, then the output of its failing health check.
+    - `task`: the name of that task. `exit_code` and `failed_check` are its own, and `memory_limit_bytes` is the limit at which
+      it ran out of memory. `follows_update`: it began to fail soon after an update, so a rollback may help.
+    - `effect`: what still works and what doesn't. `next` is the suggested action.
+    - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
+    - `source`: the git source that the subject is deployed from, if any.
+    - `expected`: an operator has asked for this state, so it is not notified. `remind_daily`: it is notified again every day.
+    """
+
+    level: str
+    kind: str
+    subject: str
+    what: str
+    why: str = ""
+    since: str | None = None
+    evidence: tuple[str, ...] = ()
+    next: str = ""
+    stack: str = ""
+    code: str = ""
+    revision: str = ""
+    file: str = ""
+    line: int = 0
+    effect: str = ""
+    source: str = ""
+    expected: bool = False
+    remind_daily: bool = False
+    task: str = ""
+    exit_code: int | None = None
+    failed_check: str = ""
+    memory_limit_bytes: int = 0
+    follows_update: bool = False
+
+
+class WarningView(View, frozen=True, kw_only=True):
+    """A warning about something that hasn't failed but needs the user's attention."""
+
+    message: str
+    hint: str

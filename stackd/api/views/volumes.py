@@ -1,0 +1,41 @@
+"""Views of volumes and their backups."""
+
+from __future__ import annotations
+
+from stackd.api.views.base import View
+
+
+class BackupView(View, frozen=True, kw_only=True):
+    """The last successful backup of a volume; `at` is None if there is none. `error` is set if a later backup failed.
+    `added_bytes` is the data that the backup repository didn't have yet, and writes to the volume were blocked for
+    `held_seconds`.
+    """
+
+    volume: str
+    node: str
+    target: str
+    at: str | None
+    snapshot: str
+    size_bytes: int
+    added_bytes: int
+    held_seconds: float
+    failed_at: str | None
+    error: str
+
+
+class VolumeView(View, frozen=True, kw_only=True):
+    """The copy of a volume on one node. `state` is current (it has the live data of the service replicas in `used_by`), stale
+    (an old copy that is kept but not mounted), orphaned (the last data of services that no longer use it) or removing. `since`
+    is the time of the first write.
+    """
+
+    name: str
+    node: str
+    node_id: str
+    node_state: str
+    state: str
+    used_by: tuple[str, ...]
+    since: str | None
+    backup: BackupView | None = None
+    pins_tasks: bool = True
+    """False if the replicas in `used_by` may start on another node without it."""
