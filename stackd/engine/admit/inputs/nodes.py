@@ -1,0 +1,102 @@
+"""The commands that add, change and remove nodes, and the reports about nodes and their tasks."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from stackd.base.ids import NodeId, TaskId
+from stackd.base.levels import since
+from stackd.base.records import Pairs, Record
+from stackd.engine.state.model import Node
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import (
+    Availability,
+    ManagerStatus,
+    NodeCertificate,
+    NodeCondition,
+    NodeDescription,
+    NodeState,
+    Principal,
+    Role,
+)
+
+
+class AdmitNode(Record):
+    """Command to add a node that presented a join token. A known node is left unchanged, as it is retrying a lost response."""
+
+    node: Node
+    hostname: str = ""
+    entry: Annotated[str, since(7)] = ""
+    """The entry of the cluster file that the token was issued for, if any."""
+
+
+class UpdateNode(Record):
+    """Command to change a node's availability, role or labels. None leaves a setting unchanged; `labels` are added or
+    replaced.
+    """
+
+    id: NodeId
+    principal: Principal
+    availability: Availability | None = None
+    role: Role | None = None
+    labels: Pairs = ()
+    labels_removed: tuple[str, ...] = ()
+    forces_drain: bool = False
+
+
+class LeaveCluster(Record):
+    """Command by which a node leaves the cluster. Its tasks are rescheduled, and it is deleted once it is not a manager."""
+
+    id: NodeId
+    principal: Principal
+
+
+class RemoveNode(Record):
+    """Command to remove a node from the cluster permanently.
+
+    A node that is not known to be down requires `force`. Its tasks are then orphaned and keep running until stopped manually.
+    """
+
+    id: NodeId
+    principal: Principal
+    force: bool = False
+
+
+class RegisterNode(Record):
+    """Report that an agent opened a session or updated its node description. An unknown node is created if `node` is set.
+
+    `trouble` is the condition that prevents the node from running tasks, or None. `remark` is a warning about a working node.
+    `running` has the tasks that run on the node when it opens a session.
+    """
+
+    id: NodeId
+    description: NodeDescription
+    address: str = ""
+    node: Node | None = None
+    certificate: NodeCertificate | None = None
+    version: str = ""
+    trouble: NodeCondition | None = None
+    remark: str = ""
+    running: tuple[TaskId, ...] = ()
+
+
+class ReportNode(Record):
+    """Report from the dispatcher that the state of a node's session changed."""
+
+    id: NodeId
+    state: NodeState
+    message: str = ""
+    host_answers: bool = False
+
+
+class ReportManagers(Record):
+    """Report of the Raft members as seen by the leader. Nodes that are not listed are not managers."""
+
+    managers: tuple[tuple[NodeId, ManagerStatus], ...]
+
+
+class ReportTasks(Record):
+    """Report of task statuses from one node. Statuses of tasks that are not assigned to that node are ignored."""
+
+    node_id: NodeId
+    statuses: tuple[TaskStatus, ...]

@@ -1,0 +1,82 @@
+"""The commands and reports of GitOps sources."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from stackd.base.ids import RevisionId
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Duration
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Wait
+
+
+class PutSource(Record):
+    """Command to add or update a GitOps source. A suspended source stays suspended.
+
+    With `new`, the command is rejected if the name exists. Without `with_credentials`, the stored credentials are kept as long
+    as the repository location is the same.
+    """
+
+    source: Source
+    principal: Principal
+    new: bool = False
+    with_credentials: bool = False
+
+
+class RemoveSource(Record):
+    """Command to remove a GitOps source (a git repository or directory). Its stacks keep running, but are no longer synced."""
+
+    name: str
+    principal: Principal
+
+
+class ApproveSource(Record):
+    """Command to approve a commit of a git source. With `at_once`, it is deployed even outside the deployment windows."""
+
+    name: str
+    commit: str
+    principal: Principal
+    at_once: Annotated[bool, since(4)] = False
+    stacks: Annotated[tuple[str, ...], since(8)] = ()
+
+
+class SuspendSource(Record):
+    """Command to suspend syncing of a GitOps source for `span_ns` (0: until resumed), or to `resume` it."""
+
+    name: str
+    principal: Principal
+    resume: bool = False
+    reason: str = ""
+    span_ns: Duration = Duration(0)
+
+
+class ReportSource(Record):
+    """Report of the result of polling a GitOps source. A report with an error changes nothing but the source's status.
+
+    `waits` lists the deployments that wait for an approval or a deployment window; the engine fills in their start times.
+    `outlets` holds the notification settings, or None to keep them. `passed` lists the commits that were not deployed.
+    """
+
+    name: str
+    seen: str
+    revision: RevisionId = RevisionId("")
+    error: str = ""
+    error_code: str = ""
+    held_prune: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    waits: tuple[Wait, ...] = ()
+    outlets: NotificationSettings | None = None
+    passed: tuple[SkippedCommit, ...] = ()
+    skipped: tuple[SkippedFile, ...] = ()
+
+
+class ReportNotifications(Record):
+    """Report of the notifications and commit statuses sent for a GitOps source, or to the cluster-wide targets if `name` is "".
+    `untold` is the delivery error, or "".
+    """
+
+    name: str
+    told: tuple[SentNotification, ...]
+    untold: str = ""

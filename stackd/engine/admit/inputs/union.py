@@ -1,0 +1,202 @@
+"""The union of all inputs, and the list of those that are observations."""
+
+from __future__ import annotations
+
+from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.data_inputs import (
+    DataReport,
+    ReportClusterRestore,
+    ReportCopies,
+    ReportDuplicates,
+    ReportFork,
+    ReportMissingVolume,
+    ReportSurvey,
+    ReportUpkeep,
+)
+from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ReportAgreement, UndoDrift
+from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
+from stackd.engine.admit.hold_inputs import HoldCopy
+from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
+from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
+from stackd.engine.admit.inputs.certificates import (
+    CreateAuthority,
+    FinishRootRotation,
+    PutCertificates,
+    RotateRoot,
+    RotateToken,
+)
+from stackd.engine.admit.inputs.cluster import RaiseLevel, ReportClock, UpdateCluster
+from stackd.engine.admit.inputs.images import SetImages, SetLogin
+from stackd.engine.admit.inputs.keys import AddFileKey
+from stackd.engine.admit.inputs.nodes import (
+    AdmitNode,
+    LeaveCluster,
+    RegisterNode,
+    RemoveNode,
+    ReportManagers,
+    ReportNode,
+    ReportTasks,
+    UpdateNode,
+)
+from stackd.engine.admit.inputs.objects import (
+    AttachContainer,
+    CreateFile,
+    CreateNetwork,
+    DetachContainer,
+    RelabelFile,
+    RemoveObject,
+    RenewNetworkKeys,
+    UpdateFile,
+)
+from stackd.engine.admit.inputs.reconcile import FullPass, Wake
+from stackd.engine.admit.inputs.services import (
+    CreateService,
+    ForceUpdate,
+    PauseService,
+    RecordSpelling,
+    RemoveService,
+    RollbackService,
+    ScaleService,
+    SetSpec,
+)
+from stackd.engine.admit.inputs.sources import (
+    ApproveSource,
+    PutSource,
+    RemoveSource,
+    ReportNotifications,
+    ReportSource,
+    SuspendSource,
+)
+from stackd.engine.admit.inputs.stacks import DeployRevision, RemoveStack, StageContent
+from stackd.engine.admit.inputs.users import PutUser, RemoveUser
+from stackd.engine.admit.inputs.volumes import MoveVolumes, ReleaseVolume, RemoveVolume, ReportVolumes, RestartVolumeUsers
+from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
+from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
+from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
+from stackd.engine.admit.retry_inputs import RetryServices
+from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
+from stackd.engine.admit.sign_in_inputs import SignInInput
+from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.state.tag_lookups import ReportTagLookups
+
+Input = (
+    StageContent
+    | DeployRevision
+    | ScaleService
+    | ForceUpdate
+    | SetSpec
+    | CreateService
+    | RecordTaskAction
+    | RecordAction
+    | RollbackService
+    | PauseService
+    | SetStopped
+    | RetryServices
+    | JudgeCanary
+    | ReportCandidate
+    | ReportDefinitions
+    | ReportStackProblem
+    | ScheduledTime
+    | StartRun
+    | StopRun
+    | StartOneOff
+    | ReleaseOneOff
+    | RemoveService
+    | RemoveStack
+    | UpdateCluster
+    | CreateNetwork
+    | AttachContainer
+    | DetachContainer
+    | RenewNetworkKeys
+    | CreateFile
+    | UpdateFile
+    | RelabelFile
+    | RemoveObject
+    | PutSource
+    | RemoveSource
+    | SuspendSource
+    | ApproveSource
+    | ReportSource
+    | ReportNotifications
+    | ReportTagLookups
+    | RegisterNode
+    | ReportNode
+    | ReportClock
+    | RemoveNode
+    | AdmitNode
+    | UpdateNode
+    | LeaveCluster
+    | ReportManagers
+    | CreateAuthority
+    | RotateToken
+    | RotateRoot
+    | FinishRootRotation
+    | ReportExtendedRoots
+    | ReportUserCertificate
+    | AddFileKey
+    | AddRecoveryKey
+    | BindNode
+    | UndoDrift
+    | ReportAgreement
+    | ChangeEnvironmentKey
+    | SetLogin
+    | SetImages
+    | RecordSpelling
+    | PutUser
+    | RemoveUser
+    | SignInInput
+    | ReportTasks
+    | Wake
+    | FullPass
+    | RaiseLevel
+    | ReleaseVolume
+    | RemoveVolume
+    | ReportVolumes
+    | DataReport
+    | RestoreInput
+    | SetBackupTarget
+    | ReportBackup
+    | RecordRestore
+    | ResumeBackups
+    | RestartVolumeUsers
+    | HoldCopy
+    | PutCertificates
+    | MoveVolumes
+)
+
+
+OBSERVATIONS = (
+    ReleaseOneOff,
+    ScheduledTime,
+    ReportTasks,
+    ReportNode,
+    ReportClock,
+    ReportExtendedRoots,
+    ReportUserCertificate,
+    RegisterNode,
+    ReportManagers,
+    ReportSource,
+    ReportNotifications,
+    ReportTagLookups,
+    ReportAgreement,
+    Wake,
+    FullPass,
+    RaiseLevel,
+    ReportVolumes,
+    ReportCopies,
+    ReportSurvey,
+    ReportFork,
+    ReportUpkeep,
+    ReportDuplicates,
+    ReportClusterRestore,
+    ReportMissingVolume,
+    ReportBackup,
+    ReportCheckpoint,
+    ReportDataRollback,
+    ReportRehearsal,
+    JudgeCanary,
+    ReportCandidate,
+    ReportDefinitions,
+    ReportStackProblem,
+)
+"""Input types that report observed state, as opposed to commands that request a change."""

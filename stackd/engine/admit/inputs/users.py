@@ -1,0 +1,25 @@
+"""The commands that add, change and remove remote users."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.engine.state.values import Principal, UserRole
+
+
+class PutUser(Record):
+    """Command to add a remote user or change a user's role, permitted stacks and OIDC login."""
+
+    name: str
+    role: UserRole
+    principal: Principal
+    limit: Annotated[StackLimit | None, since(6)] = None
+    oidc: Annotated[OidcBinding | None, since(6)] = None
+
+
+class RemoveUser(Record):
+    name: str
+    principal: Principal

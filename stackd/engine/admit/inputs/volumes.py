@@ -1,0 +1,53 @@
+"""The commands and reports that release, move and remove volumes."""
+
+from __future__ import annotations
+
+from stackd.base.ids import NodeId
+from stackd.base.records import Record
+from stackd.engine.state.values import Principal
+
+
+class ReleaseVolume(Record):
+    """Command to stop pinning replicas to the node that stores a volume. They then start elsewhere without the data, or with
+    the copy on the node `to`. With `node`, only the replicas that use that node's copy are affected.
+    """
+
+    name: str
+    principal: Principal
+    to: NodeId = NodeId("")
+    node: NodeId = NodeId("")
+
+
+class RemoveVolume(Record):
+    """Command to delete the copy of a volume on one node."""
+
+    name: str
+    node: NodeId
+    principal: Principal
+
+
+class ReportVolumes(Record):
+    """Report that a node has deleted the volumes that it was asked to delete."""
+
+    node_id: NodeId
+    removed: tuple[str, ...]
+
+
+class RestartVolumeUsers(Record):
+    """Command to replace the tasks that use a volume on a node. The node starts the replacements once it has finished working
+    on the volume, for example restoring it.
+    """
+
+    name: str
+    node: NodeId
+    reason: str
+    principal: Principal
+
+
+class MoveVolumes(Record):
+    """Report that volumes were copied from `node` to the node `to`. The replicas that use them run there from now on."""
+
+    names: tuple[str, ...]
+    node: NodeId
+    to: NodeId
+    principal: Principal
