@@ -246,7 +246,14 @@ def _named_calls(profile: cProfile.Profile) -> Counter[str]:
 
 def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_change() -> None:
     few, many = (calls_of_a_commit(stacks, with_objects=True) for stacks in (2, 6))
-    for name in ("load_stack", "_Decider.decide", "manifest_of", "_Deployment.put_stack", "service_condition", "stack_view"):
+    for name in (
+        "load_stack",
+        "_Decider.decide",
+        "manifest_of",
+        "DeploymentWriter.put_stack",
+        "service_condition",
+        "stack_view",
+    ):
         assert many[name] == few[name] > 0, name
 
 
