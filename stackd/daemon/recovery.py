@@ -28,10 +28,10 @@ from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity
 from stackd.engine.admit import admit
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
+    RaiseLevel,
     ReportClusterRestore,
 )
-from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.store import Store, Tables, encode_transaction

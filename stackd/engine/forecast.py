@@ -18,12 +18,18 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit import admit
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
+    Input,
+    JudgeCanary,
+    PauseService,
+    RecordRestore,
+    Rejected,
+    Reply,
+    ReportCheckpoint,
     ReportSurvey,
+    ReportTasks,
+    Wake,
 )
-from stackd.engine.admit.inputs import Input, PauseService, RecordRestore, Rejected, Reply, ReportTasks, Wake
-from stackd.engine.admit.restore_inputs import ReportCheckpoint
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.reported_data import assumed_data, shared_folders

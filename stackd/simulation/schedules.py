@@ -13,7 +13,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
-from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.admit.inputs import StartRun
 from stackd.engine.orchestrate.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import is_lost

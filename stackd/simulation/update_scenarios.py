@@ -6,8 +6,7 @@ import asyncio
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import PauseService
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs import PauseService, SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
 from stackd.simulation.cluster import Violation

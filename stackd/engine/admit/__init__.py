@@ -11,7 +11,6 @@ from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.admit.audit import audited, record_action
-from stackd.engine.admit.canary_inputs import JudgeCanary
 from stackd.engine.admit.commands.attached_containers import attach_container, detach_container
 from stackd.engine.admit.commands.backups import (
     move_volumes,
@@ -77,36 +76,32 @@ from stackd.engine.admit.commands.sources import (
 from stackd.engine.admit.commands.stops import set_stopped
 from stackd.engine.admit.commands.users import put_user, record_certificate, remove_user
 from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
-from stackd.engine.admit.data_inputs import (
-    ReportClusterRestore,
-    ReportCopies,
-    ReportDuplicates,
-    ReportFork,
-    ReportMissingVolume,
-    ReportSurvey,
-    ReportUpkeep,
-)
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
 from stackd.engine.admit.default_executor import with_default_executors
-from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
-from stackd.engine.admit.hold_inputs import HoldCopy
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
+    AddRecoveryKey,
     AdmitNode,
     Applied,
     ApproveSource,
     AttachContainer,
+    BindNode,
+    CancelDataRollback,
+    ChangeEnvironmentKey,
+    ClusterChanges,
     CreateAuthority,
     CreateFile,
     CreateNetwork,
     CreateService,
+    CreateSignIn,
     DeployRevision,
     DetachContainer,
     FinishRootRotation,
     ForceUpdate,
     FullPass,
+    HoldCopy,
     Input,
+    JudgeCanary,
     LeaveCluster,
     MoveVolumes,
     PauseService,
@@ -121,6 +116,7 @@ from stackd.engine.admit.inputs import (
     RegisterNode,
     Rejected,
     RelabelFile,
+    ReleaseOneOff,
     ReleaseVolume,
     RemoveNode,
     RemoveObject,
@@ -131,51 +127,64 @@ from stackd.engine.admit.inputs import (
     RemoveVolume,
     RenewNetworkKeys,
     Reply,
+    ReportAgreement,
     ReportBackup,
+    ReportCandidate,
+    ReportCheckpoint,
     ReportClock,
+    ReportClusterRestore,
+    ReportCopies,
+    ReportDataRollback,
+    ReportDefinitions,
+    ReportDuplicates,
+    ReportExtendedRoots,
+    ReportFork,
     ReportManagers,
+    ReportMissingVolume,
     ReportNode,
     ReportNotifications,
+    ReportRehearsal,
     ReportSource,
+    ReportStackProblem,
+    ReportSurvey,
     ReportTasks,
+    ReportUpkeep,
+    ReportUserCertificate,
     ReportVolumes,
     RestartVolumeUsers,
     ResumeBackups,
+    RetryServices,
+    RevokeSignIns,
     RollbackService,
     RotateRoot,
     RotateToken,
     ScaleService,
+    ScheduledTime,
     SetBackupTarget,
     SetImages,
     SetLogin,
     SetSpec,
+    SetStopped,
+    SkipCheckpoint,
     StageContent,
+    StartDataRollback,
+    StartOneOff,
+    StartRehearsal,
+    StartRun,
+    StopRehearsal,
+    StopRun,
     SuspendSource,
+    UndoDrift,
     UpdateCluster,
     UpdateFile,
     UpdateNode,
+    UseSignIn,
     Wake,
 )
-from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
-from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.restore_inputs import (
-    CancelDataRollback,
-    ReportCheckpoint,
-    ReportDataRollback,
-    ReportRehearsal,
-    SkipCheckpoint,
-    StartDataRollback,
-    StartRehearsal,
-    StopRehearsal,
-)
-from stackd.engine.admit.retry_inputs import RetryServices
-from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
-from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
-from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.admit.unchanged_stacks import effective_deployment
 from stackd.engine.outcome.deadlines import restart_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty

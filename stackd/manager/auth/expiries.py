@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from stackd.api.rpc.method import Caller
 from stackd.base.time import Clock, Duration, Instant
-from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
+from stackd.engine.admit.inputs import ReportExtendedRoots, ReportUserCertificate
 from stackd.engine.state.model import CertificateAuthority, User
 from stackd.engine.state.user_certificates import UserCertificate
 from stackd.engine.state.view import View

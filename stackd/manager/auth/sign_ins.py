@@ -29,7 +29,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.errors import NotFound, Refused
 from stackd.base.time import DAY, SECOND, Duration, Instant, after
-from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
+from stackd.engine.admit.inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.state.model import User
 from stackd.engine.state.routes import dashboard_origins
 from stackd.engine.state.sign_ins import SignIn

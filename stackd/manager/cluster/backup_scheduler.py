@@ -15,10 +15,10 @@ from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_sna
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
+    ReportBackup,
     ReportFork,
 )
-from stackd.engine.admit.inputs import ReportBackup
 from stackd.engine.state.data_identity import Upkeep
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM

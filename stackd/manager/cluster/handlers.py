@@ -20,7 +20,6 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
 from stackd.base.time import DAY, SECOND, Duration
-from stackd.engine.admit.expiry_inputs import ReportUserCertificate
 from stackd.engine.admit.inputs import (
     Input,
     LeaveCluster,
@@ -28,6 +27,7 @@ from stackd.engine.admit.inputs import (
     PutUser,
     RemoveNode,
     RemoveUser,
+    ReportUserCertificate,
     RotateRoot,
     RotateToken,
     UpdateCluster,

@@ -26,12 +26,12 @@ from stackd.engine.admit.inputs import (
     PauseService,
     RollbackService,
     ScaleService,
+    SetStopped,
+    StartRun,
     SuspendSource,
     UpdateNode,
 )
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
-from stackd.engine.admit.run_inputs import StartRun
-from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.user_limits import StackLimit

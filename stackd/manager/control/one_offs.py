@@ -19,7 +19,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Duration
-from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff, StopRun
+from stackd.engine.admit.inputs import ReleaseOneOff, StartOneOff, StopRun
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service, Task

@@ -13,7 +13,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import Instant
-from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.admit.inputs import StartRun, StopRun
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.slots.slots import is_down

@@ -24,9 +24,9 @@ from stackd.engine.admit.inputs import (
     RollbackService,
     ScaleService,
     SetSpec,
+    SetStopped,
     StageContent,
 )
-from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View

@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from stackd.api.control.plans import CommandPlan
 from stackd.base.records import encode
 from stackd.engine.admit.commands.stops import affected_services
-from stackd.engine.admit.inputs import Input, UpdateNode
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs import Input, SetStopped, UpdateNode
 from stackd.engine.forecast import RUNNING, STOPPED, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live, spec_of

@@ -16,8 +16,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.engine.admit.commands.data_rollback import MIGRATION_RUNS, data_users
-from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.restore_inputs import CancelDataRollback, ReportDataRollback, SkipCheckpoint, StartDataRollback
+from stackd.engine.admit.inputs import CancelDataRollback, DeployRevision, ReportDataRollback, SkipCheckpoint, StartDataRollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down
 from stackd.engine.state.data_history import data_history

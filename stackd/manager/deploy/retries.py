@@ -6,7 +6,7 @@ from collections.abc import Container
 
 from stackd.api.rpc.method import Caller
 from stackd.engine.admit.commands.retries import is_retryable
-from stackd.engine.admit.retry_inputs import RetryServices
+from stackd.engine.admit.inputs import RetryServices
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.values import Principal
 from stackd.manager.core.writer import Writer

@@ -20,10 +20,13 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
+    Input,
+    RegisterNode,
+    Rejected,
+    Reply,
     ReportCopies,
 )
-from stackd.engine.admit.inputs import Input, RegisterNode, Rejected, Reply
 from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.data_history import (

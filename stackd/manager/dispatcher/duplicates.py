@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from stackd.api.agent.messages import DUPLICATE_NODE
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
     ReportDuplicates,
 )
 from stackd.engine.state.data_identity import (

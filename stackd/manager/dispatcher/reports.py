@@ -10,8 +10,7 @@ from stackd.api.rpc.coalesce import CoalescingQueue
 from stackd.base.errors import Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
-from stackd.engine.admit.data_inputs import ReportCopies
-from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
+from stackd.engine.admit.inputs import RegisterNode, ReportCopies, ReportTasks, ReportVolumes
 from stackd.engine.state.data_identity import AgentHost
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import is_terminal

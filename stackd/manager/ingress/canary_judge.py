@@ -4,7 +4,7 @@ proxies report.
 
 from __future__ import annotations
 
-from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.inputs import JudgeCanary
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries
 from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service

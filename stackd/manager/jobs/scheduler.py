@@ -10,7 +10,7 @@ import asyncio
 
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
-from stackd.engine.admit.run_inputs import ScheduledTime
+from stackd.engine.admit.inputs import ScheduledTime
 from stackd.engine.state.model import Service
 from stackd.manager.core.cluster_time import FASTEST
 from stackd.manager.core.controller import Controller

@@ -11,8 +11,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import StackdError
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode
-from stackd.engine.admit.inputs import RecordAction, UpdateNode
+from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, RecordAction, UpdateNode
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.model import Source

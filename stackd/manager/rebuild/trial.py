@@ -17,8 +17,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import Duration
 from stackd.engine.admit import inputs
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode
-from stackd.engine.admit.inputs import DeployRevision, Input
+from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, DeployRevision, Input
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING

@@ -9,7 +9,7 @@ from stackd.api.restore_views import RehearsalView
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
-from stackd.engine.admit.restore_inputs import StartRehearsal, StopRehearsal
+from stackd.engine.admit.inputs import StartRehearsal, StopRehearsal
 from stackd.engine.state.stack_data import latest_rehearsal, stack_data
 from stackd.engine.state.values import UserRole
 from stackd.manager.core.writer import Writer

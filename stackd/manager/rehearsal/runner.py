@@ -13,7 +13,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.engine.admit.restore_inputs import ReportRehearsal, StartRehearsal
+from stackd.engine.admit.inputs import ReportRehearsal, StartRehearsal
 from stackd.engine.state.data_operations import Rehearsal, RehearsalState, SavedVolume
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.ownership import source_of

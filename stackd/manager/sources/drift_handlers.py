@@ -7,8 +7,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused, SpecErrors
 from stackd.base.records import encode
-from stackd.engine.admit.declaration_inputs import UndoDrift
-from stackd.engine.admit.inputs import Input, StageContent
+from stackd.engine.admit.inputs import Input, StageContent, UndoDrift
 from stackd.engine.admit.precondition import StalePlan
 from stackd.engine.state.declared_entries import declared_commit, drifted_entries, fingerprints, managing_source
 from stackd.manager.core.interfaces import BlobSealer, OffLoop

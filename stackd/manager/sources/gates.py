@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.time import Instant
-from stackd.engine.admit.promotion_inputs import ReportDefinitions
+from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.view import View

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Set
 
 from stackd.base.ids import RevisionId
 from stackd.base.time import Instant
-from stackd.engine.admit.promotion_inputs import ReportDefinitions
+from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.stack_promotion import after_reading, candidates_of, link, obstacles

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from stackd.api.views import ACT, ProblemView, rfc3339
 from stackd.base.time import SECOND, Clock, Instant
-from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportStackProblem
+from stackd.engine.admit.inputs import ReportCandidate, ReportStackProblem
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.candidates import Candidate

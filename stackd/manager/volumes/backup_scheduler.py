@@ -13,7 +13,7 @@ from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots, ListSnapsh
 from stackd.backup.histories import is_forked
 from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
     ReportFork,
 )
 from stackd.engine.state.data_history import data_history

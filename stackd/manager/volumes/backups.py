@@ -20,8 +20,7 @@ from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_s
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.volumes import task_using
-from stackd.engine.admit.data_inputs import ReportUpkeep
-from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
+from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, ReportUpkeep, RestartVolumeUsers
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.data_history import (
     data_history,

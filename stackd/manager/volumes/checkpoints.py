@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
-from stackd.engine.admit.restore_inputs import ReportCheckpoint
+from stackd.engine.admit.inputs import ReportCheckpoint
 from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.state.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.model import Stack

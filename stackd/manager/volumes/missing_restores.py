@@ -9,7 +9,7 @@ from functools import partial
 
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError, Unavailable
-from stackd.engine.admit.data_inputs import ReportMissingVolume
+from stackd.engine.admit.inputs import ReportMissingVolume
 from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.missing_volumes import open_restores, restoring_service
 from stackd.engine.state.model import Cluster, Service

@@ -13,7 +13,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import MINUTE
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
     ReportSurvey,
 )
 from stackd.engine.state.backup_folders import backed_up_data

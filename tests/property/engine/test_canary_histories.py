@@ -7,8 +7,7 @@ from random import Random
 import pytest
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.inputs import PauseService, Rejected, RollbackService, ScaleService
+from stackd.engine.admit.inputs import JudgeCanary, PauseService, Rejected, RollbackService, ScaleService
 from stackd.engine.state.canary import CanaryVerdict
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import Rejected, Reply
-from stackd.engine.admit.run_inputs import ScheduledTime
+from stackd.engine.admit.inputs import Rejected, Reply, ScheduledTime
 from stackd.engine.state.runs import Run, Runs
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import ServiceMode, ServiceSettings

@@ -8,9 +8,8 @@ from typing import Any, get_args
 import pytest
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.admit import inputs, restore_inputs, run_inputs, sign_in_inputs
-from stackd.engine.admit.retry_inputs import RetryServices
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit import inputs
+from stackd.engine.admit.inputs import RetryServices, SetStopped
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -64,9 +63,9 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.SetBackupTarget, {"name": "b", "target": BackupTarget(name="b", location="/b", sealed=b"", created_at=START)}
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
     yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
-    yield sign_in_inputs.CreateSignIn, {"link": a_link(cluster, "one")}
-    yield sign_in_inputs.UseSignIn, {"id": "one", "cookie_digest": b"cookie"}
-    yield sign_in_inputs.RevokeSignIns, {"ids": ("one",)}
+    yield inputs.CreateSignIn, {"link": a_link(cluster, "one")}
+    yield inputs.UseSignIn, {"id": "one", "cookie_digest": b"cookie"}
+    yield inputs.RevokeSignIns, {"ids": ("one",)}
     yield inputs.RemoveUser, {"name": "ann"}
     source = Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True, manages_cluster=True)
     yield inputs.PutSource, {"source": source}
@@ -120,9 +119,9 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.ForceUpdate, web
     by_hand = settings(mode=ServiceMode.REPLICATED_JOB, run=RunSettings())
     yield inputs.CreateService, {"name": "job", "stack": "", "spec": spec_digest(spec), "settings": by_hand}
-    yield run_inputs.StartRun, {"name": "job"}
-    yield run_inputs.StopRun, {"name": "job"}
-    yield run_inputs.StartOneOff, {"name": "once", "service": "shop_web", "command": ("sh",)}
+    yield inputs.StartRun, {"name": "job"}
+    yield inputs.StopRun, {"name": "job"}
+    yield inputs.StartOneOff, {"name": "once", "service": "shop_web", "command": ("sh",)}
     yield inputs.RemoveService, web
     yield inputs.RemoveStack, {"name": "shop"}
     page = ServiceManifest(name="page", spec=spec_digest(spec), settings=settings())
@@ -131,15 +130,15 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
 
 
 def _restore_commands(cluster: ToyCluster, node: NodeId) -> Iterator[Command]:
-    yield restore_inputs.StartRehearsal, {"stack": "shop"}
-    yield restore_inputs.StopRehearsal, {"stack": "shop"}
+    yield inputs.StartRehearsal, {"stack": "shop"}
+    yield inputs.StopRehearsal, {"stack": "shop"}
     volume = ReturningVolume(
         saved=SavedVolume(name="shop_data", lineage="", target="b", snapshot="5f3a", at=START), node_id=node
     )
-    yield restore_inputs.StartDataRollback, {"target": "", "stacks": ("shop",), "volumes": (volume,)}
-    yield restore_inputs.CancelDataRollback, {}
+    yield inputs.StartDataRollback, {"target": "", "stacks": ("shop",), "volumes": (volume,)}
+    yield inputs.CancelDataRollback, {}
     cluster.run(a_database("v2"), ServiceSettings(backup=BackupSettings(schedule="@daily", before_update=True)))
-    yield restore_inputs.SkipCheckpoint, {"stack": "shop"}
+    yield inputs.SkipCheckpoint, {"stack": "shop"}
     cluster.settle()
 
 

@@ -6,8 +6,15 @@ import msgspec
 import pytest
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.inputs import PauseService, RollbackService, ScaleService, SetSpec, StageContent, UpdateNode
+from stackd.engine.admit.inputs import (
+    JudgeCanary,
+    PauseService,
+    RollbackService,
+    ScaleService,
+    SetSpec,
+    StageContent,
+    UpdateNode,
+)
 from stackd.engine.check import check_transition
 from stackd.engine.failure_forecast import forecast_crash, working_tasks
 from stackd.engine.forecast import forecast

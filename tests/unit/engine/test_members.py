@@ -6,8 +6,15 @@ from msgspec.structs import replace
 from stackd.base.errors import Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.hold_inputs import HoldCopy
-from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, Rejected, ReleaseVolume, RestartVolumeUsers, UpdateNode
+from stackd.engine.admit.inputs import (
+    ForceUpdate,
+    HoldCopy,
+    RaiseLevel,
+    Rejected,
+    ReleaseVolume,
+    RestartVolumeUsers,
+    UpdateNode,
+)
 from stackd.engine.forecast import forecast
 from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.outcomes import OutcomeState

@@ -4,8 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService
-from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService, StartRun, StopRun
 from stackd.engine.forecast import STOPPED, forecast
 from stackd.engine.slots.job_attempts import PULL_PATIENCE
 from stackd.engine.state.task_state import TaskState

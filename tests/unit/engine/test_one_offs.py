@@ -9,8 +9,16 @@ from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
 from stackd.engine.admit.commands import one_offs
-from stackd.engine.admit.inputs import RemoveObject, RemoveService, RemoveStack, Reply, RestartVolumeUsers, ScaleService
-from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
+from stackd.engine.admit.inputs import (
+    ReleaseOneOff,
+    RemoveObject,
+    RemoveService,
+    RemoveStack,
+    Reply,
+    RestartVolumeUsers,
+    ScaleService,
+    StartOneOff,
+)
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source

@@ -3,8 +3,7 @@
 import pytest
 
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.inputs import PauseService
-from stackd.engine.admit.retry_inputs import RetryServices
+from stackd.engine.admit.inputs import PauseService, RetryServices
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.dependencies import deploy_with_migration

@@ -7,9 +7,17 @@ from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
 from stackd.engine.admit.commands import sign_ins
-from stackd.engine.admit.data_inputs import ReportClusterRestore
-from stackd.engine.admit.inputs import CreateAuthority, FinishRootRotation, PutUser, RemoveUser, RotateRoot, UpdateCluster
-from stackd.engine.admit.sign_in_inputs import CreateSignIn, UseSignIn
+from stackd.engine.admit.inputs import (
+    CreateAuthority,
+    CreateSignIn,
+    FinishRootRotation,
+    PutUser,
+    RemoveUser,
+    ReportClusterRestore,
+    RotateRoot,
+    UpdateCluster,
+    UseSignIn,
+)
 from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.user_limits import OidcBinding
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole

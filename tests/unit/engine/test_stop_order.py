@@ -4,8 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import ForceUpdate, UpdateNode
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs import ForceUpdate, SetStopped, UpdateNode
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views import node_view

@@ -7,8 +7,16 @@ from typing import Any
 import pytest
 
 from stackd.base.time import MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, RollbackService, ScaleService
-from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.admit.inputs import (
+    ForceUpdate,
+    FullPass,
+    PauseService,
+    RollbackService,
+    ScaleService,
+    ScheduledTime,
+    StartRun,
+    StopRun,
+)
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState

@@ -17,10 +17,10 @@ from stackd.engine.admit.inputs import (
     ScaleService,
     SetSpec,
     StageContent,
+    StopRun,
     UpdateFile,
     Wake,
 )
-from stackd.engine.admit.run_inputs import StopRun
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.task_state import TaskState

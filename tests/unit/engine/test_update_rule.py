@@ -4,8 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import HOUR, SECOND
-from stackd.engine.admit.inputs import RollbackService, Wake
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs import RollbackService, SetStopped, Wake
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState

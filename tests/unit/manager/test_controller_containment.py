@@ -12,8 +12,7 @@ from msgspec.structs import replace
 from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import JudgeCanary, RaiseLevel
 from stackd.gitops.settings import read_settings
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import FaultLog

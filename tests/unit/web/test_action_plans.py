@@ -9,9 +9,8 @@ from msgspec.structs import replace
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused
 from stackd.base.time import HOUR
-from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, SuspendSource
+from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, StartRun, StopRun, SuspendSource
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
-from stackd.engine.admit.run_inputs import StartRun, StopRun
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.control.build import Control

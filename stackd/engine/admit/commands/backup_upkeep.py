@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.data_inputs import ReportUpkeep
+from stackd.engine.admit.inputs import ReportUpkeep
 from stackd.engine.state.data_history import data_history, update_data_history
 from stackd.engine.state.draft import Draft
 

@@ -9,8 +9,14 @@ from __future__ import annotations
 import msgspec
 
 from stackd.engine.admit.commands.sign_ins import end_sign_ins
-from stackd.engine.admit.expiry_inputs import ReportExtendedRoots
-from stackd.engine.admit.inputs import Applied, CreateAuthority, FinishRootRotation, RotateRoot, RotateToken
+from stackd.engine.admit.inputs import (
+    Applied,
+    CreateAuthority,
+    FinishRootRotation,
+    ReportExtendedRoots,
+    RotateRoot,
+    RotateToken,
+)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import CertificateAuthority

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.inputs import Applied, JudgeCanary
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.canary_state import canary_tasks, unfinished_canary
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict

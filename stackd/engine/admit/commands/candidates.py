@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied
-from stackd.engine.admit.promotion_inputs import ReportDefinitions, ReportStackProblem
+from stackd.engine.admit.inputs import Applied, ReportDefinitions, ReportStackProblem
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health

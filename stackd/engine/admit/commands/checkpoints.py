@@ -8,9 +8,8 @@ from msgspec.structs import replace
 
 from stackd.base.ids import RevisionId
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.inputs import Applied, ReportCheckpoint, SkipCheckpoint
 from stackd.engine.admit.refusal import Refusal, stack_of
-from stackd.engine.admit.restore_inputs import ReportCheckpoint, SkipCheckpoint
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.backup_folders import backed_up_data

@@ -14,8 +14,19 @@ from stackd.engine.admit.commands.changes import CHANGES_KEPT
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.membership import admit_node, update_node
 from stackd.engine.admit.commands.sources import check_source_may_deploy
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ClusterChanges, ReportAgreement, UndoDrift
-from stackd.engine.admit.inputs import AdmitNode, Applied, DeployRevision, Input, UpdateNode, Violation
+from stackd.engine.admit.inputs import (
+    AddRecoveryKey,
+    AdmitNode,
+    Applied,
+    BindNode,
+    ClusterChanges,
+    DeployRevision,
+    Input,
+    ReportAgreement,
+    UndoDrift,
+    UpdateNode,
+    Violation,
+)
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.declaration import RECOVERY, DeclaredNode

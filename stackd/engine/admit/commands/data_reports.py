@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.backup_upkeep import record_upkeep
 from stackd.engine.admit.commands.sign_ins import end_sign_ins
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs import (
+    Applied,
     DataReport,
     ReportClusterRestore,
     ReportCopies,
@@ -18,7 +19,6 @@ from stackd.engine.admit.data_inputs import (
     ReportSurvey,
     ReportUpkeep,
 )
-from stackd.engine.admit.inputs import Applied
 from stackd.engine.state.backup_pauses import pause_backups
 from stackd.engine.state.data_history import (
     data_history,

@@ -6,9 +6,8 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.deploy import deploy_revision
 from stackd.engine.admit.commands.runs import end_run
-from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.inputs import Applied, CancelDataRollback, DeployRevision, ReportDataRollback, StartDataRollback
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.restore_inputs import CancelDataRollback, ReportDataRollback, StartDataRollback
 from stackd.engine.orchestrate.deployed_jobs import stop_job
 from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.slots.dependencies import has_started

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import Applied
-from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
+from stackd.engine.admit.inputs import Applied, ChangeEnvironmentKey
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.declaration import RECOVERY
 from stackd.engine.state.draft import Draft

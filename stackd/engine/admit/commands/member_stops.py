@@ -6,8 +6,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, Duration, after
-from stackd.engine.admit.hold_inputs import HoldCopy
-from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.inputs import Applied, HoldCopy
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.orchestrate.member_waits import bound_members, members_on
 from stackd.engine.slots.members import Member, describe_override, describe_wait, names_of

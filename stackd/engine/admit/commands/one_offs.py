@@ -14,10 +14,9 @@ from stackd.base.records import Pairs
 from stackd.base.time import HOUR, Duration, after
 from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.commands.services import drop_service, existing_spec
-from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.inputs import Applied, ReleaseOneOff, StartOneOff
 from stackd.engine.admit.policy.validation import check_service
 from stackd.engine.admit.refusal import Refusal, service_of
-from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.slots import is_live

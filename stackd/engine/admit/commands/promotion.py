@@ -7,8 +7,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import DAY, Instant
-from stackd.engine.admit.inputs import Applied
-from stackd.engine.admit.promotion_inputs import ReportCandidate
+from stackd.engine.admit.inputs import Applied, ReportCandidate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revision_results import has_converged_now, is_redefined
 from stackd.engine.outcome.revisions import latest_revision

@@ -7,9 +7,8 @@ from msgspec.structs import replace
 from stackd.base.time import DAY, HOUR, Duration, after
 from stackd.engine.admit.commands.deploy import write_stacks
 from stackd.engine.admit.commands.removal import drop_stack
-from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.inputs import Applied, DeployRevision, ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.admit.refusal import Refusal, stack_of
-from stackd.engine.admit.restore_inputs import ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.state.data_identity import Candidacy
 from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
 from stackd.engine.state.dirty import PREVIEWS, Dirty

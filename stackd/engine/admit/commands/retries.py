@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.rollout_pause import pause_service
-from stackd.engine.admit.inputs import Applied, PauseService
-from stackd.engine.admit.retry_inputs import RetryServices
+from stackd.engine.admit.inputs import Applied, PauseService, RetryServices
 from stackd.engine.outcome.revision_results import open_releases, open_revisions
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet

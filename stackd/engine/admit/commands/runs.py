@@ -11,9 +11,8 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.inputs import Applied, PauseService
+from stackd.engine.admit.inputs import Applied, PauseService, ScheduledTime, StartRun, StopRun
 from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
-from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
 from stackd.engine.orchestrate.deployed_jobs import stop_job
 from stackd.engine.orchestrate.triggered_jobs import current_run, put_runs, with_current_schedule
 from stackd.engine.slots.job_attempts import finishing_job

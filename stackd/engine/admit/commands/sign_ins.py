@@ -7,9 +7,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.base.time import after
-from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.inputs import Applied, CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.sign_in_inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole

@@ -6,9 +6,8 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import end_run
-from stackd.engine.admit.inputs import Applied, PauseService
+from stackd.engine.admit.inputs import Applied, PauseService, SetStopped
 from stackd.engine.admit.refusal import Refusal, service_of, stack_of
-from stackd.engine.admit.stop_inputs import SetStopped
 from stackd.engine.orchestrate.served_ports import served_by_service
 from stackd.engine.slots.data_at_stop import read_data_at_stop
 from stackd.engine.slots.dependencies import dependencies_of

@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.sign_ins import end_invitations, end_sign_ins
-from stackd.engine.admit.expiry_inputs import ReportUserCertificate
-from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
+from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser, ReportUserCertificate
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft

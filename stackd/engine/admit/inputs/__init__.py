@@ -10,15 +10,22 @@ Import the inputs from this package, which exports those of all its modules.
 
 from stackd.engine.admit.inputs.audit import *
 from stackd.engine.admit.inputs.backups import *
+from stackd.engine.admit.inputs.canary import *
 from stackd.engine.admit.inputs.certificates import *
 from stackd.engine.admit.inputs.cluster import *
+from stackd.engine.admit.inputs.cluster_file import *
+from stackd.engine.admit.inputs.data_identity import *
+from stackd.engine.admit.inputs.data_operations import *
 from stackd.engine.admit.inputs.images import *
 from stackd.engine.admit.inputs.keys import *
 from stackd.engine.admit.inputs.nodes import *
 from stackd.engine.admit.inputs.objects import *
+from stackd.engine.admit.inputs.promotion import *
 from stackd.engine.admit.inputs.reconcile import *
 from stackd.engine.admit.inputs.replies import *
+from stackd.engine.admit.inputs.runs import *
 from stackd.engine.admit.inputs.services import *
+from stackd.engine.admit.inputs.sign_ins import *
 from stackd.engine.admit.inputs.sources import *
 from stackd.engine.admit.inputs.stacks import *
 from stackd.engine.admit.inputs.union import *

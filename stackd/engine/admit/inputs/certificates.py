@@ -8,6 +8,7 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.model import Certificate, CertificateAuthority, CertificateOrder
+from stackd.engine.state.user_certificates import UserCertificate
 from stackd.engine.state.values import Principal, Role, RootRotation
 
 
@@ -58,3 +59,19 @@ class PutCertificates(Record):
     orders: tuple[CertificateOrder, ...] = ()
     finished: tuple[str, ...] = ()
     expiries: Annotated[tuple[tuple[str, Instant], ...] | None, since(6)] = None
+
+
+class ReportExtendedRoots(Record):
+    """Report of a recovery from expired roots. The certificates have the same keys as those of the CA at `version`."""
+
+    root_pem: bytes
+    rotation: RootRotation | None
+    version: int
+
+
+class ReportUserCertificate(Record):
+    """Report of a user's latest certificate. It is ignored unless the user's record still has `version`."""
+
+    name: str
+    version: int
+    certificate: UserCertificate

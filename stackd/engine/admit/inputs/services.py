@@ -1,4 +1,4 @@
-"""The commands that change one service without a stack file."""
+"""The commands that change services without a stack file."""
 
 from __future__ import annotations
 
@@ -97,3 +97,21 @@ class RemoveService(Record):
     principal: Principal
     override: bool = False
     keeps_objects: bool = False
+
+
+class RetryServices(Record):
+    """Command to deploy these services again, if they have failed before any of their new programs started."""
+
+    names: tuple[str, ...]
+    principal: Principal
+
+
+class SetStopped(Record):
+    """Command to stop these stacks and services, or to start them again. A repetition has no effect."""
+
+    needs_level: ClassVar[int] = 7
+
+    stopped: bool
+    principal: Principal
+    stacks: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()

@@ -8,7 +8,7 @@ from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration
-from stackd.engine.admit.declaration_inputs import ClusterChanges
+from stackd.engine.admit.inputs.cluster_file import ClusterChanges
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Blob, SpecRow

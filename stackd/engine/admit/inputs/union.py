@@ -2,8 +2,21 @@
 
 from __future__ import annotations
 
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.data_inputs import (
+from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
+from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
+from stackd.engine.admit.inputs.canary import JudgeCanary
+from stackd.engine.admit.inputs.certificates import (
+    CreateAuthority,
+    FinishRootRotation,
+    PutCertificates,
+    ReportExtendedRoots,
+    ReportUserCertificate,
+    RotateRoot,
+    RotateToken,
+)
+from stackd.engine.admit.inputs.cluster import RaiseLevel, ReportClock, UpdateCluster
+from stackd.engine.admit.inputs.cluster_file import AddRecoveryKey, BindNode, ReportAgreement, UndoDrift
+from stackd.engine.admit.inputs.data_identity import (
     DataReport,
     ReportClusterRestore,
     ReportCopies,
@@ -13,21 +26,9 @@ from stackd.engine.admit.data_inputs import (
     ReportSurvey,
     ReportUpkeep,
 )
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey, BindNode, ReportAgreement, UndoDrift
-from stackd.engine.admit.expiry_inputs import ReportExtendedRoots, ReportUserCertificate
-from stackd.engine.admit.hold_inputs import HoldCopy
-from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
-from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
-from stackd.engine.admit.inputs.certificates import (
-    CreateAuthority,
-    FinishRootRotation,
-    PutCertificates,
-    RotateRoot,
-    RotateToken,
-)
-from stackd.engine.admit.inputs.cluster import RaiseLevel, ReportClock, UpdateCluster
+from stackd.engine.admit.inputs.data_operations import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
 from stackd.engine.admit.inputs.images import SetImages, SetLogin
-from stackd.engine.admit.inputs.keys import AddFileKey
+from stackd.engine.admit.inputs.keys import AddFileKey, ChangeEnvironmentKey
 from stackd.engine.admit.inputs.nodes import (
     AdmitNode,
     LeaveCluster,
@@ -48,17 +49,22 @@ from stackd.engine.admit.inputs.objects import (
     RenewNetworkKeys,
     UpdateFile,
 )
+from stackd.engine.admit.inputs.promotion import ReportCandidate, ReportDefinitions, ReportStackProblem
 from stackd.engine.admit.inputs.reconcile import FullPass, Wake
+from stackd.engine.admit.inputs.runs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.inputs.services import (
     CreateService,
     ForceUpdate,
     PauseService,
     RecordSpelling,
     RemoveService,
+    RetryServices,
     RollbackService,
     ScaleService,
     SetSpec,
+    SetStopped,
 )
+from stackd.engine.admit.inputs.sign_ins import SignInInput
 from stackd.engine.admit.inputs.sources import (
     ApproveSource,
     PutSource,
@@ -69,14 +75,14 @@ from stackd.engine.admit.inputs.sources import (
 )
 from stackd.engine.admit.inputs.stacks import DeployRevision, RemoveStack, StageContent
 from stackd.engine.admit.inputs.users import PutUser, RemoveUser
-from stackd.engine.admit.inputs.volumes import MoveVolumes, ReleaseVolume, RemoveVolume, ReportVolumes, RestartVolumeUsers
-from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
-from stackd.engine.admit.promotion_inputs import ReportCandidate, ReportDefinitions, ReportStackProblem
-from stackd.engine.admit.restore_inputs import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
-from stackd.engine.admit.retry_inputs import RetryServices
-from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
-from stackd.engine.admit.sign_in_inputs import SignInInput
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs.volumes import (
+    HoldCopy,
+    MoveVolumes,
+    ReleaseVolume,
+    RemoveVolume,
+    ReportVolumes,
+    RestartVolumeUsers,
+)
 from stackd.engine.state.tag_lookups import ReportTagLookups
 
 Input = (

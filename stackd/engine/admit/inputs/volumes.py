@@ -1,6 +1,8 @@
-"""The commands and reports that release, move and remove volumes."""
+"""The commands and reports that hold, release, move and remove volumes."""
 
 from __future__ import annotations
+
+from typing import ClassVar
 
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
@@ -51,3 +53,15 @@ class MoveVolumes(Record):
     node: NodeId
     to: NodeId
     principal: Principal
+
+
+class HoldCopy(Record):
+    """Command to count the users of a copy as missing, because they are about to be paused or stopped, or to end that."""
+
+    needs_level: ClassVar[int] = 8
+
+    name: str
+    node: NodeId
+    token: int = 0
+    is_held: bool = True
+    is_backup: bool = False

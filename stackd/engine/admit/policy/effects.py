@@ -14,9 +14,9 @@ import msgspec
 
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import SpecDigest
-from stackd.engine.admit.declaration_inputs import UndoDrift
 from stackd.engine.admit.inputs import (
     Applied,
+    ChangeEnvironmentKey,
     CreateFile,
     CreateNetwork,
     CreateService,
@@ -28,10 +28,10 @@ from stackd.engine.admit.inputs import (
     RotateRoot,
     SetImages,
     SetSpec,
+    UndoDrift,
     UpdateCluster,
     UpdateFile,
 )
-from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.policy.declared_objects import check_declared_objects
 from stackd.engine.admit.policy.held_access import (
     HOST_INTERFACE_DRIVERS,

@@ -15,8 +15,7 @@ from stackd.backup.repository import VARIABLES, Repository
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import Pairs, pairs
 from stackd.engine.admit import inputs
-from stackd.engine.admit.inputs import Input
-from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
+from stackd.engine.admit.inputs import ChangeEnvironmentKey, Input
 from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Source

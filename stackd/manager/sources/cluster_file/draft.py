@@ -17,8 +17,7 @@ from msgspec.structs import replace
 from stackd.api.views import ChangeView, EntryPlanView, WarningView
 from stackd.base.errors import Forbidden, Position, Problem, SpecErrors, StackdError
 from stackd.base.records import pairs
-from stackd.engine.admit.declaration_inputs import ClusterChanges
-from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, StageContent
+from stackd.engine.admit.inputs import ClusterChanges, DeployRevision, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declaration import DeclaredNode
 from stackd.engine.state.declared_entries import declaration, fingerprints, stored_entries, unbound_nodes

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from stackd.base.errors import Refused
-from stackd.engine.admit.declaration_inputs import ReportAgreement
+from stackd.engine.admit.inputs import ReportAgreement
 from stackd.engine.state.declaration import DeclaredEntry
 from stackd.engine.state.declared_entries import declaration, drifted_entries, fingerprints
 from stackd.engine.state.model import CertificateAuthority, Cluster, Config, Network, Node, Secret, Source, User

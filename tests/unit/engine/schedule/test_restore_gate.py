@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from stackd.engine.admit import inputs
-from stackd.engine.admit.data_inputs import ReportMissingVolume
+from stackd.engine.admit.inputs import ReportMissingVolume
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.missing_volumes import open_restores
 from stackd.engine.state.status import VolumeBackup

@@ -11,8 +11,7 @@ from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCK
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
-from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster
-from stackd.engine.admit.run_inputs import StartOneOff
+from stackd.engine.admit.inputs import RaiseLevel, StartOneOff, UpdateCluster
 from stackd.engine.check import check_state
 from stackd.spec.stack import ContainerSpec, LogDriver, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play

@@ -10,8 +10,7 @@ import pytest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.cli.wait.progress import PlainProgress
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import JudgeCanary, RaiseLevel
 from stackd.engine.slots.health import service_condition
 from stackd.engine.state.canary import CanaryVerdict
 from stackd.ingress.traffic import TrafficMeter, TrafficReport

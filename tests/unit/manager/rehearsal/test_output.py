@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from stackd.api.control.runs import FOLLOW_RUN, RunRequest
 from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.base.errors import Refused
-from stackd.engine.admit.inputs import ReportTasks
-from stackd.engine.admit.restore_inputs import ReportRehearsal, StartRehearsal
+from stackd.engine.admit.inputs import ReportRehearsal, ReportTasks, StartRehearsal
 from stackd.engine.state.data_operations import RehearsalState
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.stack_data import has_private_output, latest_rehearsal

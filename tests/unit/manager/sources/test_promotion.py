@@ -21,8 +21,7 @@ from stackd.api.control.sources import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import ReportTasks, ScaleService, SuspendSource, UpdateNode
-from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.admit.inputs import ReportTasks, ScaleService, StartRun, SuspendSource, UpdateNode
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
 from stackd.engine.state.model import ENTRY_LABEL

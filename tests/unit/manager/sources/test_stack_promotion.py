@@ -12,9 +12,7 @@ from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest, Hot
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import RemoveSource, ScaleService
-from stackd.engine.admit.promotion_inputs import ReportStackProblem
-from stackd.engine.admit.stop_inputs import SetStopped
+from stackd.engine.admit.inputs import RemoveSource, ReportStackProblem, ScaleService, SetStopped
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.manager.sources.hotfixes import HotfixHandlers
 from tests.support.builders.commits import FaultyNode

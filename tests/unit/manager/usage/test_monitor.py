@@ -7,7 +7,7 @@ from stackd.api.control.stats import StatsHistoryRequest, StatsRequest
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.listeners.service_metrics import service_metrics
-from stackd.engine.admit.run_inputs import StartOneOff
+from stackd.engine.admit.inputs import StartOneOff
 from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.stats import StatsHandlers

@@ -5,8 +5,7 @@ import pytest
 from stackd.backup.pointers import new_pointer
 from stackd.backup.snapshots import TRIAL_TAG
 from stackd.base.errors import Refused
-from stackd.engine.admit.declaration_inputs import AddRecoveryKey
-from stackd.engine.admit.inputs import RecordRestore
+from stackd.engine.admit.inputs import AddRecoveryKey, RecordRestore
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, FileKey
 from stackd.manager.volumes.choice import Need, choose_snapshot

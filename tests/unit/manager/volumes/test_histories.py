@@ -10,13 +10,15 @@ from stackd.api.control.backups import RESUME_BACKUPS, ResumeBackupsRequest
 from stackd.backup.histories import is_forked
 from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot
 from stackd.base.errors import Refused
-from stackd.engine.admit.data_inputs import ReportClusterRestore, ReportCopies, ReportSurvey
 from stackd.engine.admit.inputs import (
     RecordRestore,
     ReleaseVolume,
     RemoveStack,
     RemoveVolume,
     ReportBackup,
+    ReportClusterRestore,
+    ReportCopies,
+    ReportSurvey,
     ReportVolumes,
     SetBackupTarget,
 )
