@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
-from stackd.api.restore_views import RehearsalView, SavedVolumeView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
-from stackd.api.views import View
+from stackd.api.views import RehearsalView, SavedVolumeView, View
 from stackd.base.time import Duration
 from stackd.engine.state.values import UserRole
 

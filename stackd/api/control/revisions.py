@@ -4,9 +4,8 @@ or roll back to one.
 
 from __future__ import annotations
 
-from stackd.api.restore_views import SavedVolumeView
 from stackd.api.rpc.method import Message, Unary, methods_in
-from stackd.api.views import View
+from stackd.api.views import SavedVolumeView, View
 from stackd.engine.state.values import UserRole
 
 MIN_PREFIX_LENGTH = 4

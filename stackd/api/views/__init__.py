@@ -10,6 +10,7 @@ Import the views from this package, which exports those of all its modules.
 
 from stackd.api.views.base import *
 from stackd.api.views.cluster import *
+from stackd.api.views.environments import *
 from stackd.api.views.events import *
 from stackd.api.views.files import *
 from stackd.api.views.ingress import *
@@ -17,6 +18,8 @@ from stackd.api.views.networks import *
 from stackd.api.views.nodes import *
 from stackd.api.views.plans import *
 from stackd.api.views.problems import *
+from stackd.api.views.rehearsals import *
+from stackd.api.views.runs import *
 from stackd.api.views.services import *
 from stackd.api.views.sources import *
 from stackd.api.views.status import *

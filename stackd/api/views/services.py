@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from stackd.api.environments import PreviewView
-from stackd.api.restore_views import RehearsalView
-from stackd.api.run_views import RunsView
 from stackd.api.views.base import View
+from stackd.api.views.environments import PreviewView
 from stackd.api.views.problems import ProblemView, WarningView
+from stackd.api.views.rehearsals import RehearsalView
+from stackd.api.views.runs import RunsView
 
 
 class PortView(View, frozen=True, kw_only=True):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.api.environments import PromotionView
 from stackd.api.views.base import View
+from stackd.api.views.environments import PromotionView
 
 
 class SuspensionView(View, frozen=True, kw_only=True):

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from stackd.api.restore_views import RehearsalView
-from stackd.api.views import StackView
+from stackd.api.views import RehearsalView, StackView
 from stackd.base.control_characters import escape_line
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Instant

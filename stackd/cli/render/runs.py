@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from stackd.api.run_views import RunsView, RunView
+from stackd.api.views import RunsView, RunView
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
 from stackd.cli.render.humanize import ago, human_duration, parse_instant

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.api.control import restores
-from stackd.api.restore_views import RehearsalView
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
+from stackd.api.views import RehearsalView
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import StartRehearsal, StopRehearsal
 from stackd.engine.state.stack_data import latest_rehearsal, stack_data

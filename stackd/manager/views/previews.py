@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.api.environments import PreviewView
-from stackd.api.views import rfc3339
+from stackd.api.views import PreviewView, rfc3339
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports, routes_of

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.environments import PromotionView
-from stackd.api.views import rfc3339
+from stackd.api.views import PromotionView, rfc3339
 from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.outcome.revision_results import revision_result
 from stackd.engine.outcome.revisions import FAILURES

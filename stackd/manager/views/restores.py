@@ -7,8 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from stackd.api.control.restores import DataRollbackView
-from stackd.api.restore_views import RehearsalView, SavedVolumeView
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ProblemView, RehearsalView, SavedVolumeView, rfc3339
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.state.data_operations import (

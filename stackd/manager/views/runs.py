@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from stackd.api.run_views import RunsView, RunView
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ProblemView, RunsView, RunView, rfc3339
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, Instant, after
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run

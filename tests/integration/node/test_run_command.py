@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from stackd.api.run_views import RunsView
+from stackd.api.views import RunsView
 from tests.integration.node.conftest import DOCKER, PROCESS
 from tests.support.hosts.node import WAIT_SECONDS, CommandResult, RunningNode, running_node
 

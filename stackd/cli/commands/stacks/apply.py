@@ -12,9 +12,8 @@ import click
 
 from stackd.api.control.service import STATUS, ApplyResponse
 from stackd.api.control.urls import UrlView
-from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
-from stackd.api.views import WarningView
+from stackd.api.views import PreviewView, WarningView
 from stackd.base.errors import Problem, Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration

@@ -10,8 +10,8 @@ from datetime import datetime
 import click
 
 from stackd.api.control.service import STACKS
-from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
+from stackd.api.views import PreviewView
 from stackd.base.control_characters import escape_line
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from stackd.api.control.restores import REHEARSAL, REHEARSE, STOP_REHEARSAL, RehearsalRequest, RehearseRequest, StackRequest
-from stackd.api.restore_views import RehearsalView
+from stackd.api.views import RehearsalView
 from stackd.base.errors import StackdError
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutFailed
