@@ -104,7 +104,7 @@ class Agent:
             return ""
         waiting = self._tasks.waiting() if self._tasks is not None else []
         status = f"not connected to a manager: {self._connection.disconnect_reason}"
-        return f"{status}; blocked tasks: {len(waiting)} (the first needs {waiting[0]})" if waiting else status
+        return f"{status}; waiting tasks: {len(waiting)} (the first needs {waiting[0]})" if waiting else status
 
     @property
     def repair_count(self) -> int:

@@ -84,7 +84,7 @@ def test_one_stack_gets_its_data_back_after_a_commit_that_left_it_alone(user, re
     user.wait(30)
     assert user.migrations() == [1]
     assert "--with-data" not in user.stackd("status", None)
-    assert "(held)" in user.stackd("history app")
+    assert re.search(r"(?ms)^(\d+) \(waiting\).*`stackd rollback app --to \1`", user.stackd("history app"))
 
 
 def test_a_rollback_to_an_undone_release_saves_the_data_and_migrates_it_again(user):

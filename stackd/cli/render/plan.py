@@ -137,7 +137,7 @@ def _commit_lines(plan: PlanView) -> list[str]:
 
 
 def _deferrals(plan: PlanView) -> list[str]:
-    return [f"waits: {one}" for one in plan.deferred]
+    return [f"not yet: {one}" for one in plan.deferred]
 
 
 def plan_markdown(plan: PlanView, notes: Iterable[str] = ()) -> str:
@@ -171,7 +171,7 @@ def summary(plan: PlanView) -> str:
     parts += [f"{counts['unchanged']} unchanged"] if counts["unchanged"] else []
     blocked = sum(1 for service in plan.services if service.blocked)
     tail = f" {count(blocked, 'service')} would not converge." if blocked else ""
-    tail += f" {count(len(plan.held_prune), 'removal')} would be held back." if plan.held_prune else ""
+    tail += f" {count(len(plan.held_prune), 'removal')} would wait for approval." if plan.held_prune else ""
     tail += f" {count(len(plan.skipped), 'stack')} with errors would be skipped." if plan.skipped else ""
     title = f"Plan {plan.digest}".rstrip() if plan.changes or plan.held_prune or plan.skipped else "No changes"
     return f"{title}: {', '.join(parts) or 'nothing to do'}.{tail}"
@@ -208,7 +208,7 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     if service.if_crashes:
         lines.append(f"if it crashes: {service.if_crashes}")
     if service.blocked:
-        lines.append(f"blocked    {service.blocked}")
+        lines.append(f"waiting    {service.blocked}")
     return "\n".join(lines)
 
 

@@ -30,7 +30,7 @@ def format_service(detail: ServiceDetail, now: Instant) -> str:
         "Health": service.health,
         "Converged": yes_no(service.converged),
         "Message": service.message,
-        "Frozen": service.frozen,
+        "Internal error": service.frozen,
         "Manual override": yes_no(service.override) if service.override else "",
         "Revision": service.revision,
         "Created": ago(service.created_at, now),

@@ -9,10 +9,14 @@ from collections.abc import Iterator, Sequence
 from stackd.api.views import SourceView
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant
 
 _REVISION = 12
+
+_WAITING_STATES = {"awaiting-approval": APPROVAL, "held-back": LOSS_APPROVAL, "held": NEW_COMMIT}
+_WAIT_REASONS = {"window": "a window", "image": "an image", "promotion": "promotion"}
 
 
 def source_table(sources: Sequence[SourceView], now: Instant, *, wide: bool) -> str:
@@ -46,7 +50,12 @@ def location(source: SourceView) -> str:
 
 
 def _state_label(source: SourceView) -> str:
-    return (source.standing or source.state).replace("_", " ").replace("-", " ")
+    state = source.standing or source.state
+    if state in _WAITING_STATES:
+        return _WAITING_STATES[state].state
+    if state == "waiting" and (reasons := [_WAIT_REASONS[one.reason] for one in source.waits if one.reason in _WAIT_REASONS]):
+        return f"waiting for {reasons[0]}"
+    return state.replace("_", " ").replace("-", " ")
 
 
 def format_source(one: SourceView, now: Instant) -> str:
@@ -69,21 +78,23 @@ def format_source(one: SourceView, now: Instant) -> str:
             "On failure": "revert to the last converged commit" if one.reverts else "",
             "Notify error": one.untold,
             "Suspended": _suspended(one, now),
-            "Held": _held(one, now),
-            "Held stacks": ", ".join(one.held_stacks),
+            "Rolled back": _rollback(one, now),
             "Revision": one.label,
             "Last poll": ago(one.seen_at, now),
             "Error": one.error,
-            "Held back": ", ".join(one.held_prune),
             "Stacks": ", ".join(one.stacks),
         }
     )
 
 
 def _waits(one: SourceView, now: Instant) -> Iterator[str]:
-    """Yield a line for each git commit or changed stack that hasn't been deployed yet because it is waiting for manual
-    approval, or for the hours in which deployments are allowed. The line says since when, if known.
-    """
+    """Yield a line for each commit, stack or removal that is waiting, with the reason and since when, if known."""
+    if one.hold is not None:
+        yield f"for {NEW_COMMIT.reason} ({NEW_COMMIT.hint(one.name)})"
+    for stack in one.held_stacks:
+        yield f"{stack} for a change after its rollback (see `stackd history {stack}`)"
+    if one.held_prune:
+        yield f"the removal of {', '.join(one.held_prune)} for {LOSS_APPROVAL.reason} ({LOSS_APPROVAL.hint(one.name)})"
     if one.promotion is not None:
         yield one.promotion.message
     if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # an older manager sets only `awaits`
@@ -97,19 +108,17 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
         elif wait.image:
             yield f"{what} for the image {wait.image}{since}"
         else:
-            yield f"{what} for its deployment window{f' at {wait.until}' if wait.until else ''}{since}"
+            opening = f" at {wait.until}" if wait.until else ""
+            yield f"{what} for {WINDOW.reason}{opening}{since}, or {WINDOW.hint(one.name)}"
 
 
-def _held(one: SourceView, now: Instant) -> str:
+def _rollback(one: SourceView, now: Instant) -> str:
     if one.hold is None:
         return ""
     commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
-    went = f"rolled back from {commit} {when}; held until a newer commit"
-    return (
-        f"{went} (the deployment failed)"
-        if one.hold.principal.startswith("system:")
-        else f"{describe_principal(one.hold.principal)} {went}"
-    )
+    if one.hold.principal.startswith("system:"):
+        return f"from {commit} {when}, because the deployment failed"
+    return f"from {commit} {when} by {describe_principal(one.hold.principal)}"
 
 
 def _suspended(one: SourceView, now: Instant) -> str:

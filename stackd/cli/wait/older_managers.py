@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from stackd.api.views import ServiceView
+from stackd.base.waiting import AFTER_FAULT
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, converged_verdict, waiting_verdict
 
 
 def infer_verdict(service: ServiceView, expectation: RolloutExpectation) -> Verdict:
     """Judge a service by its health and its rollout. One that was paused or rolled back never counts as a success."""
     if service.frozen:
-        return Verdict(service.name, RolloutResult.FAILED, f"frozen: {service.frozen}")
+        return Verdict(service.name, RolloutResult.FAILED, f"{AFTER_FAULT}: {service.frozen}")
     if (ended := _evaluate_rollout(service, expectation)) is not None:
         return ended
     if service.converged:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
+from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
@@ -119,7 +120,7 @@ def service_health(view: View, service: Service, scope: Scope = None) -> Service
 def service_condition(view: View, service: Service, scope: Scope = None) -> ServiceCondition | None:
     """Return the most severe condition that keeps the service from converging, or None if it has converged."""
     if service.frozen:
-        return ServiceCondition(FAILED, ConditionKind.FROZEN, "frozen", service.frozen)
+        return ServiceCondition(FAILED, ConditionKind.FROZEN, AFTER_FAULT, service.frozen)
     if service.keeps_serving and service.iteration:
         return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, "removed, but its running attempt is left to finish")
     if service.keeps_serving:

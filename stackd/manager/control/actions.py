@@ -150,7 +150,11 @@ class ActionHandlers:
     async def _plan_resumption(self, name: str, caller: Caller) -> _Planned:
         check_may_resume(source := self._writer.view.sources.get(name), caller)
         if source is not None and source.held_stacks and not (source.suspension or source.hold):  # its plan keeps them held
-            raise Refused("plan.stale", f"source {name} is syncing already", hint="run `stackd status` to retry a held stack")
+            raise Refused(
+                "plan.stale",
+                f"source {name} is syncing already",
+                hint="run `stackd status` for the command that retries a stack",
+            )
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=name)))
         resume = partial(writer.execute, SuspendSource(name=name, principal=caller.principal, resume=True))
         try:

@@ -135,7 +135,7 @@ def orphan_refusal(orphans: Iterable[OrphanedVolume], source: str, abandoned: Co
         return None
     return Rejected(
         code="volume.orphaned",
-        message=f"the commit is held back: {'; '.join(one.description for one in replaced)}",
+        message=f"the commit is waiting: {'; '.join(one.description for one in replaced)}",
         hint=f"to keep the data, {'; '.join(one.remedy for one in replaced)}; {_abandon_hint(replaced, source)}",
     )
 
@@ -152,7 +152,7 @@ def skipped_stack_refusal(
     data = "; ".join(one.description for one in left)
     return Rejected(
         code="volume.orphaned",
-        message=f"the commit is held back: its new stack {skipped} has errors and may be a renamed one, and {data}",
+        message=f"the commit is waiting: its new stack {skipped} has errors and may be a renamed one, and {data}",
         hint=f"to keep the data, fix the errors that `stackd validate` lists; {_abandon_hint(left, source)}",
     )
 
@@ -168,7 +168,7 @@ def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
     """
     return Rejected(
         code="volume.in_use",
-        message=f"the commit is held back: {new.service} would use volume {new.volume} while {old.service} still runs on it",
+        message=f"the commit is waiting: {new.service} would use volume {new.volume} while {old.service} still runs on it",
         hint=f"run `stackd sync {source} --approve-prune` to remove the stack {old.stack} in the same deployment",
     )
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.views import PlanView
 from stackd.base.errors import StackdError
+from stackd.base.waiting import APPROVAL
 from stackd.engine.state.values import SentNotification
 from stackd.manager.core.controller import Controller
 from stackd.manager.sources.plan_text import outline
@@ -32,7 +33,7 @@ async def with_plans(due: Sequence[News], planner: SourcePlanner | None, control
     sources = {news.subject for news, _ in due if news.kind == "approval"}
     plans = {}
     for source in sorted(sources):
-        with controller.isolated(f"plan the commit of source {source} that awaits approval", source):
+        with controller.isolated(f"plan the commit of source {source} that is {APPROVAL.state}", source):
             plans[source] = await _plan_of(planner, source)
     return [
         (replace(news, plan=_lines(plans.get(news.subject), news)) if news.kind == "approval" else news, record)

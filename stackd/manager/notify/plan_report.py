@@ -45,7 +45,7 @@ def plan_report(plan: PlanView) -> PlanReport:
         return PlanReport(Outcome.DONE, "No changes")
     changed = [one for one in plan.services if one.action != "unchanged"]
     counts = Counter("to update" if one.action == "scale" else f"to {one.action}" for one in changed)
-    counts["held back"], counts["with errors"] = len(plan.held_prune), len(plan.skipped)
+    counts["to remove after approval"], counts["with errors"] = len(plan.held_prune), len(plan.skipped)
     counts["would not converge"] = blocked = sum(bool(one.blocked) for one in changed)
     summary = ", ".join(f"{number} {what}" for what, number in counts.items() if number) or "only empty stacks are removed"
     return PlanReport(

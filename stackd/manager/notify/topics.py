@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.api.views import ProblemView
+from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.state.ownership import source_of
@@ -120,9 +121,7 @@ def _per_stack(view: View, problem: ProblemView) -> Iterator[ProblemView]:
     waiting = [wait.stack for wait in status.waits if wait.reason is WaitReason.APPROVAL] if status is not None else []
     for stack in waiting or ("",):
         yield (
-            msgspec.structs.replace(problem, stack=stack, what=f"changes to {stack} are awaiting approval")
-            if stack
-            else problem
+            msgspec.structs.replace(problem, stack=stack, what=f"changes to {stack} are {APPROVAL.state}") if stack else problem
         )
 
 

@@ -11,6 +11,7 @@ from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, Commi
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
+from stackd.base.waiting import RESUMPTION
 from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
@@ -116,7 +117,7 @@ class CommitHandlers:
     def _not_polled(self, source: Source, own: CommitResultView) -> CommitResultView:
         for one in source_chain(self._writer.view, source):
             if one.suspension is not None:
-                return replace(own, state=CommitState.BLOCKED, message=f"source {one.name} is suspended")
+                return replace(own, state=CommitState.BLOCKED, message=RESUMPTION.describe("the commit", one.name))
         return replace(own, state=CommitState.PENDING, message="waiting for the next poll")
 
     async def _search(self, source: Source, prefix: str, current: tuple[str, ...]) -> _Search:

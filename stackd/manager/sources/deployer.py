@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
+from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.commands.holds import without_hold_of
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
@@ -154,7 +155,7 @@ class SourceDeployer:
         if not snapshot.settings.skips_errors and (awaited := await self._awaited_images(source, drafted, now)):
             return DeployResult(_waiting(WAITING), (*awaited, *drafted.waits))
         if not snapshot.accepts_losses and (losses := await self.losses(drafted)):
-            message, hint = f"the commit is held back: {'; '.join(losses)}", f"run `stackd sync {source} --approve-prune`"
+            message, hint = f"the commit is {LOSS_APPROVAL.state}: {'; '.join(losses)}", LOSS_APPROVAL.hint(source)
             code = "cluster.file.held" if drafted.cluster and drafted.cluster.entries else "source.placement.held"
             return DeployResult(Rejected(code=code, message=message, hint=hint))
         reply = await self.submit(drafted, precondition)

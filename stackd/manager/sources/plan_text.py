@@ -57,7 +57,7 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
     lines += [f"- remove {one.name}" for one in services if one.action == "remove"]
     lines += [f"warning: {one.message}{f' ({one.hint})' if one.hint else ''}" for one in plan.warnings if not stack]
     lines += [line for one in services if one.action != "remove" for line in _service_lines(one)]
-    lines += [f"waits: {one}" for one in plan.deferred if not stack]
+    lines += [f"not yet: {one}" for one in plan.deferred if not stack]
     return map(escape_line, lines)
 
 

@@ -20,8 +20,9 @@ from stackd.api.control.plans import Checkout, PlanSourceRequest
 from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, WarningView, rfc3339
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
+from stackd.base.waiting import APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.holds import without_held_stacks, without_hold_of
-from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
+from stackd.engine.admit.commands.sources import HELD, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
@@ -281,7 +282,7 @@ class SourcePlanner:
         finally:
             abandoned.set()
         if not plan.refused:
-            hint = f"the commit is held back until `stackd sync {source.name} --approve-prune`"
+            hint = f"the commit would wait for `stackd sync {source.name} --approve-prune`"
             losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
             warnings = (*losses, *(drafted.cluster.warnings if drafted.cluster else ()), *plan.warnings)
             if is_checkout:
@@ -331,7 +332,7 @@ def _source_warnings(
 ) -> Iterator[WarningView]:
     if decision.held:
         yield WarningView(
-            message=f"the removal of {', '.join(decision.held)} would be held back: {decision.reason}",
+            message=f"the removal of {', '.join(decision.held)} would wait for approval: {decision.reason}",
             hint=f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`",
         )
     for one in snapshot.broken:
@@ -357,15 +358,15 @@ def _hold_warnings(view: View, source: Source, commit: DeployRevision) -> Iterat
 def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
-        yield f"the source is suspended until `stackd source resume {source.name}`"
+        yield RESUMPTION.describe("the commit", source.name)
     if code := deferral_code(source, label, deployment.command.content):
-        yield {HELD: "the source was rolled back from this commit", UNAPPROVED: "the commit waits for an approval"}[code]
-    yield from map(_describe_wait, deployment.waits)
+        yield NEW_COMMIT.describe("the source", source.name) if code == HELD else APPROVAL.describe("the commit", source.name)
+    yield from (_describe_wait(wait, source.name) for wait in deployment.waits)
 
 
-def _describe_wait(wait: Wait) -> str:
+def _describe_wait(wait: Wait, source: str) -> str:
     if wait.reason is WaitReason.APPROVAL:
-        return f"{wait.stack} waits for an approval"
+        return APPROVAL.describe(wait.stack, source)
     if wait.reason is not WaitReason.WINDOW:
-        return f"{wait.stack} waits for {wait.awaited}"
-    return f"{wait.stack} waits for its deployment window ({rfc3339(wait.until) or 'never open'})"
+        return f"{wait.stack} is waiting for {wait.awaited}"
+    return f"{wait.stack} is {WINDOW.state} ({rfc3339(wait.until) or 'never open'}); {WINDOW.hint(source)}"

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import Instant
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
@@ -49,6 +50,9 @@ _WORST_FIRST = (
     CommitState.SUPERSEDED,
     CommitState.CONVERGED,
 )
+
+_AWAITED = {WaitReason.APPROVAL: APPROVAL, WaitReason.WINDOW: WINDOW}
+"""The waits that a command ends. Images and promotions arrive by themselves."""
 
 _UNDEPLOYED = Finding(CommitState.PENDING, "waiting to be deployed")
 
@@ -148,7 +152,7 @@ class _Commit:
         else:
             found = self._of_source(own[-1])
         if found.state is CommitState.PENDING and self._source.suspension is not None:
-            return Finding(CommitState.BLOCKED, f"source {self._source.name} is suspended")
+            return Finding(CommitState.BLOCKED, RESUMPTION.describe("the commit", self._source.name))
         return found
 
     def _of_source(self, own: Revision) -> Finding:
@@ -251,17 +255,18 @@ class _Commit:
         source = self._source
         is_approved = source.approval is not None and source.approval.commit == polled.seen
         if source.hold is not None and source.hold.commit == polled.seen:
-            return Finding(CommitState.BLOCKED, "the source is held after a rollback")
+            return Finding(CommitState.BLOCKED, NEW_COMMIT.describe("the source", source.name))
         own = [one for one in polled.waits if self._concerns(one.stack) or not one.definition]
         if trials := [one for one in own if one.trial not in (None, TrialState.HOTFIX, TrialState.LINKED)]:
             return self._on_trial(trials)
         if waits := [one for one in own if not (is_approved and one.reason is WaitReason.APPROVAL)]:
             state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
-            return Finding(state, "; ".join(dict.fromkeys(map(self._describe_wait, waits))))
+            hints = (_AWAITED[one.reason].hint(source.name) for one in waits if one.reason in _AWAITED)
+            return Finding(state, "; ".join(dict.fromkeys((*map(self._describe_wait, waits), *hints))))
         if own:
             return Finding(CommitState.PENDING, "approved")
         if removed := list(filter(self._concerns, polled.held_prune)):
-            return Finding(CommitState.BLOCKED, f"the removal of {', '.join(removed)} is waiting for approval")
+            return Finding(CommitState.BLOCKED, LOSS_APPROVAL.describe(f"the removal of {', '.join(removed)}", source.name))
         return None
 
     def _on_trial(self, waits: list[Wait]) -> Finding:

@@ -17,6 +17,7 @@ from stackd.api.views import ProblemView, SourceView, StackView, WaitView, rfc33
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
@@ -249,7 +250,11 @@ def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
             return ServiceCondition(DEGRADED, ConditionKind.WAITING, task_name(view, service.name, task), status.error, task)
         if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
             return ServiceCondition(
-                DEGRADED, ConditionKind.UNDERWAY, f"{task_name(view, service.name, task)} is stuck", status.error, task
+                DEGRADED,
+                ConditionKind.UNDERWAY,
+                f"{task_name(view, service.name, task)} is waiting to start",
+                status.error,
+                task,
             )
     return None
 
@@ -479,7 +484,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
 
     if source.suspended is not None:
         why = source.suspended.reason or f"suspended by {describe_principal(source.suspended.principal)}"
-        then = f"run `stackd source resume {source.name}` to resume it"
+        then = RESUMPTION.hint(source.name)
         yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
     skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
@@ -493,30 +498,29 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             then = "fix the error in the source; run `stackd validate` to list all errors"
         what, effect = f"source {source.name} cannot be synced", "running services are not affected"
         if source.error_code.startswith("volume."):
-            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is held back to protect data"
+            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for a decision about data"
             then = "push a commit that keeps the data, or run the command in the message"
         yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
     if source.hold is not None:
-        what = f"source {source.name} is held at {source.label[:COMMIT_DIGITS]}"
+        what = f"source {source.name} was rolled back to {source.label[:COMMIT_DIGITS]}, and is {NEW_COMMIT.state}"
         commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.principal == str(SYSTEM)
         went = (
             f"commit {commit} has failed"
             if has_failed
             else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
         )
-        why = f"{went}; syncing resumes with the next commit"
-        if source.held_stacks:
-            why += f", and for {', '.join(source.held_stacks)} with the next change of that stack"
+        stacks = ", ".join(source.held_stacks)
+        why = f"{went}; each rolled back stack ({stacks}) waits for a change of its own" if stacks else went
         yield problem(
             "held",
             ACT if has_failed else KNOW,
             what,
             why,
-            f"push a fix or run `git revert {commit}`; to try the same commit again, run `stackd source resume {source.name}`",
+            f"push a fix or run `git revert {commit}`; or {NEW_COMMIT.hint(source.name)}",
             since=source.hold.at,
         )
     if source.awaits:
-        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is awaiting approval"
+        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is {APPROVAL.state}"
         waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]
         stacks = ", ".join(wait.stack for wait in waiting if wait.stack)
         why = (
@@ -527,12 +531,12 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             else "it does not descend from the deployed commit"
         )
         began = min((wait.since for wait in waiting if wait.since), default=since)
-        yield problem("approval", ACT, what, why, f"`stackd approve {source.name}`", since=began)
+        yield problem("approval", ACT, what, why, APPROVAL.hint(source.name), since=began)
     for wait in source.waits:
         if wait.reason == WaitReason.WINDOW:
             what = f"changes to {wait.stack} are waiting for their deployment window"
             why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
-            then = f"run `stackd approve {source.name} --now` to deploy them immediately"
+            then = WINDOW.hint(source.name)
             yield problem("window", KNOW, what, why, then, since=wait.since)
         elif wait.reason == WaitReason.PROMOTION:
             what = f"changes to {wait.stack} are waiting for their promotion to {source.name}"
@@ -554,9 +558,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
         then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
-        yield problem(
-            "held-back", ACT, what, "the removal is held back until it is approved", then, effect="the stacks keep running"
-        )
+        yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
     if source.untold:
         yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold)
     for warning in source.warnings:

@@ -10,6 +10,7 @@ from stackd.api.control.releases import StackReleaseView
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.time import SECOND
+from stackd.base.waiting import AFTER_STACK_ROLLBACK
 from stackd.engine.outcome.holds import hold_of, holds_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.release_history import release_images, releases_of
@@ -103,7 +104,7 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
         subject=hold.stack,
         stack=hold.stack,
         source=source.name,
-        what=f"stack {hold.stack} is held after a rollback",
+        what=f"stack {hold.stack} is {AFTER_STACK_ROLLBACK}",
         why=why,
         next=then,
         since=rfc3339(hold.at),

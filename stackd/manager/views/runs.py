@@ -126,7 +126,7 @@ def _held_up_change(view: View, job: Service, now: Instant) -> Iterator[ProblemV
             stack=job.stack,
             since=rfc3339(after(started, allowed)),
             what=f"{name} is still running after its progress deadline",
-            why=f"it holds up the change of {', '.join(sorted({row.name for row in waiting}))}",
+            why=f"the change of {', '.join(sorted({row.name for row in waiting}))} is waiting for it",
             next=f"run `stackd logs --follow {name}` to watch it, or `stackd run --stop {name}` to stop it",
         )
 

@@ -164,7 +164,7 @@ def _rename_the_stack(shop: Shop) -> None:
     shop.folder = shop.folder.rename(shop.folder.with_name("store"))
     held = shop.deploy("rename the stack", code=3)
     assert "`name: shop_pgdata`" in held.err
-    assert any("held back" in problem for problem in shop.problems())
+    assert any("waiting for a decision about data" in problem for problem in shop.problems())
     assert shop.request() == "release 2: 2 orders, 2 shipped"
     shop.edit("pgdata: {}", "pgdata: {name: shop_pgdata}")
     shop.deploy("keep the data")

@@ -60,7 +60,7 @@ def test_switching_git_repository_via_a_follower_deploys_at_once_but_removes_sta
     cluster.eventually(lambda: cluster.leader().status().held_back == ("shop",), "the removal is held back")
     for node in cluster.nodes:
         page = node.cli("status").out
-        assert "removal held back: shop" in page
+        assert "removal waiting for approval: shop" in page
         assert "main points to a new location, which lacks shop" in page
 
     leader = cluster.leader()
@@ -77,7 +77,7 @@ def test_switching_git_repository_via_a_follower_deploys_at_once_but_removes_sta
     done = follower(cluster).cli("sync", "--approve-prune")
     assert done.code == 0, done.err
     cluster.eventually(lambda: running(cluster) == {"blog_job": before["blog_job"]}, "the approved stack is pruned")
-    assert "held back" not in follower(cluster).cli("status").out
+    assert "waiting for approval" not in follower(cluster).cli("status").out
 
 
 def test_directory_of_stack_files_is_read_only_by_the_manager_that_configured_it(cluster: Cluster) -> None:

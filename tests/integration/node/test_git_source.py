@@ -96,7 +96,7 @@ def test_commit_that_needs_approval_sends_a_notification_and_deploys_once_approv
         repository.commit({".stackd.yaml": settings, "hello.yaml": web(port, "second")})
         assert node.cli("sync").code == 0
         node.eventually(lambda: bool(listener.requests), "the approval notification is sent")
-    assert "changes to hello are awaiting approval" in listener.requests[0].body["text"]
+    assert "changes to hello are waiting for approval" in listener.requests[0].body["text"]
     assert "~ update hello_web" in listener.requests[0].body["text"]
     assert node.eventually(lambda: http(port), "the service responds") == "first"
     done = node.cli("approve")

@@ -72,7 +72,7 @@ def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_chang
     release(2, wanted=99)
     node.eventually(lambda: node.status().sources[0].hold is not None, "the source is held")
     assert node.converged("shop_web")["shop_web"].spec_digest == good
-    assert "has failed; syncing resumes with the next commit" in node.cli("status").out
+    assert "has failed; each rolled back stack (shop) waits for a change of its own" in node.cli("status").out
     release(4)
     node.eventually(lambda: node.status().sources[0].hold is None, "the source is followed again")
     assert node.converged("shop_web")["shop_web"].spec_digest != good

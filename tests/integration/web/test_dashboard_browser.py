@@ -230,7 +230,7 @@ def test_dashboard_approves_the_plan_that_it_shows_and_predicts_a_node_loss(brow
     click = "[...document.querySelectorAll('button')].filter(one => one.textContent == '%s')[%d].click()"
     with running_dashboard(cluster) as server:
         server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), digest="abc", outline=(f"~ {MARKUP}",))
-        browser.open(server.link(), "awaiting approval")
+        browser.open(server.link(), "waiting for approval")
         browser.run(click % ("Approve…", 0))
         browser.wait_for(f"~ {MARKUP}")
         browser.run(click % ("Approve", 0))

@@ -106,7 +106,7 @@ def test_overview_separates_failures_from_decisions_and_filters_stacks_through_t
         browser.open(server.link(), "1 decision waiting")
         assert browser.run(TEXTS % ".home b") == ["example"]
         (decision,) = browser.run(TEXTS % ".problem.decision h3")
-        assert "awaiting approval" in decision
+        assert "waiting for approval" in decision
         assert "approval" not in str(browser.run(TEXTS % ".problem.bad"))
         assert browser.run(TEXTS % ".pipeline:first-child .stage a") == [NEW[:7], OLD[:7], NEW[:7]]
         assert browser.run(TEXTS % ".way li") == [
@@ -173,8 +173,8 @@ def test_sources_say_what_a_commit_waits_for(browser):
         gates = "\n".join(browser.run(TEXTS % ".gate"))
         for line in (
             f"{NEW[:7]} must stay healthy in staging until ",
-            "Waits for a deployment window until ",
-            "Waits for the image grafana:12",
+            "Waiting for a deployment window until ",
+            "Waiting for the image grafana:12",
             "Canary of grafana_web",
         ):
             assert line in gates

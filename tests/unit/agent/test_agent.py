@@ -501,7 +501,7 @@ def test_task_with_the_fence_option_does_not_start_after_a_reboot_until_a_manage
         clock = VirtualClock()
         clock.boots += 1
         async with an_agent(host, manager, clock) as agent, asyncio.TaskGroup() as group:
-            await until(lambda: "blocked tasks: 1 (the first needs a lease)" in agent.message)
+            await until(lambda: "waiting tasks: 1 (the first needs a lease)" in agent.message)
             await asyncio.sleep(60)
             assert host.starts == {T1: 1}
             manager.reachable = True
@@ -556,7 +556,7 @@ def test_agent_reports_tasks_blocked_on_secrets_after_a_reboot_without_a_manager
         host.states.save(StoredTask(assignment=prepared, spec=spec, status=status))
         manager.reachable = False
         async with an_agent(host, manager) as agent:
-            await until(lambda: "blocked tasks: 1 (the first needs 1 configs or secrets)" in agent.message)
+            await until(lambda: "waiting tasks: 1 (the first needs 1 configs or secrets)" in agent.message)
             assert agent.message.startswith("not connected to a manager: ")
             assert host.starts.total() == 0
             manager.reachable = True

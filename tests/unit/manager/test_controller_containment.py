@@ -148,7 +148,7 @@ def test_request_for_an_approval_is_sent_although_its_plan_fails():
         controller = sender.NotificationSender(manager.writer, manager.key, VirtualClock(), **options).controller
         async with running(manager, controller) as faults:
             await asyncio.sleep(6)
-            assert (targets.received, faults()) == ([("chat", "changes to shop are awaiting approval")], ["main"])
+            assert (targets.received, faults()) == ([("chat", "changes to shop are waiting for approval")], ["main"])
 
     play_with_targets(story)
 

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.unit.project.source import Module, modules
+from tests.unit.project.source import PACKAGE, Module, modules
 
 INSTEAD = {
     "desk": "handlers",
@@ -23,6 +23,9 @@ INSTEAD = {
     "somebody": "the user or the caller",
 }
 """Words to avoid, and what to write in their place."""
+
+NOT_MOVING = re.compile(r"(?<![\w.-])(held|holds? (up|back)|awaiting|awaits|blocked|stuck|frozen|deferred)(?![\w-])", re.I)
+"""Words for which text for people says "waiting"."""
 
 QUESTION = re.compile(r"(What|Whether|Who|Why|Where|How|Which) ")
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
@@ -49,6 +52,22 @@ def findings(module):
 
 def test_definitions_and_docstrings_of_the_source_use_standard_terms():
     assert [f"{path}:{line}: {text}" for path, module in modules().items() for line, text in findings(module)] == []
+
+
+def messages(module):
+    """Return a module's strings of several words, except docstrings. Single words are JSON values and codes."""
+    docstrings = {node.value for node in module.find(ast.Expr)}
+    return [
+        node.value
+        for node in module.find(ast.Constant)
+        if node not in docstrings and isinstance(node.value, str) and " " in node.value
+    ]
+
+
+def test_messages_and_the_dashboard_have_one_word_for_waiting():
+    texts = [text for path, module in modules().items() if path.parts[0] != "simulation" for text in messages(module)]
+    texts += [text for path in PACKAGE.rglob("*.js") for text in re.findall(r"'(.*?)'", path.read_text()) if " " in text]
+    assert list(filter(NOT_MOVING.search, texts)) == []
 
 
 @pytest.mark.parametrize("source", ["class BackupDesk: ...", "def heed_networks(): ...", '"""Whether it runs."""'])

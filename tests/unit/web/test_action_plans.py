@@ -247,7 +247,10 @@ def test_sync_deploys_mounted_files_and_leaves_the_stacks_that_its_plan_says_mus
         }
         dashboard.source.commit(blog | {".stackd.yaml": "stacks: {shop: {approval: manual}}"})
         spec = manager.service("shop_web").spec
-        assert "not yet: shop waits for an approval" in (await dashboard.plan("sync")).lines
+        assert (
+            "not yet: shop is waiting for approval; run `stackd approve main` to deploy it"
+            in (await dashboard.plan("sync")).lines
+        )
         await dashboard.run("sync")
         assert ("blog" in manager.view.stacks, manager.service("shop_web").spec) == (True, spec)
 

@@ -14,6 +14,7 @@ from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
+from stackd.base.waiting import AFTER_STACK_ROLLBACK
 from stackd.cli.commands.stacks.source_plan import waiting_plan
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -51,6 +52,9 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
         if target is not None and (releases := _releases_of(daemon, target.stack)):
             shown = [release for release in releases if source in ("", release.source)][:limit]
             print_list(invocation, "RevisionList", shown, lambda wide: _release_table(shown, invocation.now(), wide=wide))
+            if not invocation.as_json and (rejected := next((release for release in shown if release.is_held), None)):
+                retry = f"run `stackd rollback {target.stack} --to {rejected.number}` to try that release again"
+                click.echo(f"Stack {target.stack} is {AFTER_STACK_ROLLBACK}; {retry}.", err=True)
             return
         if target is not None:
             found = tuple(other for other in found if target.stack in other.stacks)[:limit]
@@ -93,7 +97,7 @@ def _release_table(releases: Sequence[StackReleaseView], now: Instant, *, wide: 
 
     rows = [
         (
-            f"{one.number}{' (current)' if one.is_current else ' (held)' if one.is_held else ''}",
+            f"{one.number}{' (current)' if one.is_current else ' (waiting)' if one.is_held else ''}",
             one.commit[:_REVISION],
             ago(one.deployed_at, now),
             one.result.replace("_", " "),

@@ -11,6 +11,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView, NameView, NewerImageView, SourceView, StatusView
 from stackd.base.time import Instant
+from stackd.base.waiting import LOSS_APPROVAL
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_status
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -99,7 +100,7 @@ def _newer_image_line(image: NewerImageView) -> str:
 def _summary_lines(status: StatusView, now: Instant) -> str:
     nodes = f"{count(status.nodes, 'node')}, {status.nodes_ready} ready"
     leader = f", leader {status.leader}" if status.leader else ""
-    held = f" (removal held back: {', '.join(status.held_back)})" if status.held_back else ""
+    held = f" (removal {LOSS_APPROVAL.state}: {', '.join(status.held_back)})" if status.held_back else ""
     return "\n".join(
         (
             f"Cluster    {status.cluster_id} ({nodes}{leader})",

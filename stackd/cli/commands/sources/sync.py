@@ -43,7 +43,7 @@ _REVISION = 12
     )
 )
 @click.argument("source", default="")
-@click.option("--approve-prune", is_flag=True, help="Approve the removals and other losses that are held back.")
+@click.option("--approve-prune", is_flag=True, help="Approve the removals and other losses that are waiting.")
 @click.option("--adopt", is_flag=True, help="Take over stacks that were deployed manually or by another git source.")
 @click.option(
     "--abandon-volume",
@@ -55,7 +55,11 @@ _REVISION = 12
 @click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
 @click.option("--commit", metavar="SHA", help="With --wait, report the result of this commit instead of the newest one.")
 @click.option(
-    "--stack", "stacks", multiple=True, metavar="STACK", help="With --wait, repair and await only this stack. Can be repeated."
+    "--stack",
+    "stacks",
+    multiple=True,
+    metavar="STACK",
+    help="With --wait, repair and wait for only this stack. Can be repeated.",
 )
 @yes_option
 @timeout_option

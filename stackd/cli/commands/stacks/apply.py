@@ -17,6 +17,7 @@ from stackd.api.views import PreviewView, WarningView
 from stackd.base.errors import Problem, Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
+from stackd.base.waiting import LOSS_APPROVAL
 from stackd.cli.apply.workflow import ApplyOptions, Deployment
 from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.build import build_images, push_images
@@ -173,7 +174,7 @@ class _Terminal:
         wait_for(self.daemon, create_display(self.invocation), expectation, self.timeout, may_revert)
 
     def inspect(self, stacks: Set[str]) -> Sequence[UrlView]:
-        """Return the URLs of converged stacks. Print why they may still not work, and the removals that a sync holds back."""
+        """Return the URLs of converged stacks. Print why they may still not work, and the removals that wait for approval."""
         urls = fetch_urls(self.daemon, stacks, self.warnings.append)
         with contextlib.suppress(StackdError):  # the deployment has succeeded
             status = self.daemon.call(STATUS, Empty())
@@ -181,11 +182,9 @@ class _Terminal:
                 self.warnings.append(WarningView(message=sentence(problem), hint=problem.next))
                 self.note(problem_lines(problem, self.invocation.now()))
             if status.held_back:
-                held = WarningView(
-                    message=f"Removal held back: {', '.join(status.held_back)}", hint="run `stackd status` for details"
-                )
-                self.warnings.append(held)
-                self.note(f"{held.message}; {held.hint}.")
+                message = f"the removal of {', '.join(status.held_back)} is {LOSS_APPROVAL.state}"
+                hints = [LOSS_APPROVAL.hint(one.name) for one in status.sources if one.held_prune]
+                self.warn([WarningView(message=message, hint="; ".join(hints) or "ask an admin to approve it")])
         return urls
 
 

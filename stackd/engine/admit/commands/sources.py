@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT
 from stackd.engine.admit.commands.candidates import forget_candidates
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.holds import resumed, without_hold_of
@@ -277,7 +278,8 @@ def check_source_may_deploy(view: View, given: DeployRevision) -> None:
     if given.hotfix_by:
         return
     if code := deferral_code(source, given.label, given.content):
-        raise Refusal(code, f"deployment of {given.label} is deferred")
+        awaited = NEW_COMMIT if code == HELD else APPROVAL
+        raise Refusal(code, f"cannot deploy {given.label}: its source is {awaited.state}", awaited.hint(given.source))
     if (
         source is not None
         and source.after
@@ -394,7 +396,7 @@ def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: Report
 
 def _prune_approval_message(status: SourceStatus) -> str:
     stacks = ", ".join(status.held_prune)
-    return f"pruning of {stacks} needs approval: run `stackd sync {status.name} --approve-prune`"
+    return LOSS_APPROVAL.describe(f"the removal of {stacks}", status.name)
 
 
 def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:

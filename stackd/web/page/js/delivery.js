@@ -34,7 +34,7 @@ const canariesOf = (source) =>
     (service) => service.rollout?.canary?.tasks.length && state.stacks.get(service.stack)?.source === source.name,
   );
 
-const STEP_WORDS = { ok: 'done', progress: 'in progress', decision: 'needs a decision', bad: 'failed', warn: 'held up', idle: 'to come' };
+const STEP_WORDS = { ok: 'done', progress: 'in progress', decision: 'needs a decision', bad: 'failed', warn: 'waiting', idle: 'to come' };
 
 /** List the commits that are on their way into a source, each with the step that it has reached and that step's status. */
 function arrivals(source) {
@@ -101,20 +101,20 @@ function gates(source) {
   return [
     source.error && ['bad', 'The last sync failed'],
     source.suspended && ['idle', 'Suspended', until(source.suspended.until)],
-    source.hold && ['warn', 'Rolled back from ', link(source.hold.commit)],
+    source.hold && ['warn', 'Waiting for a new commit after the rollback from ', link(source.hold.commit)],
     promotion?.commit && [
       ['healthy', 'rolling'].includes(promotion.state) ? 'progress' : 'warn',
       link(promotion.commit, promotion.after),
       promotion.until ? [' must stay healthy in ', promotion.after, until(promotion.until)] : `: ${promotion.state} in ${promotion.after}`,
     ],
-    source.awaits && ['decision', link(source.awaits), ' needs approval'],
+    source.awaits && ['decision', link(source.awaits), ' is waiting for approval'],
     ...(waits.get('promotion') ?? []).map((wait) => [
       ['healthy', 'rolling'].includes(wait.trial) ? 'progress' : 'warn',
-      `${wait.stack} waits: ${wait.message}`,
+      `${wait.stack} is waiting: ${wait.message}`,
       until(wait.until),
     ]),
-    waits.has('window') && ['idle', 'Waits for a deployment window', until(waits.get('window')[0].until)],
-    waits.has('image') && ['progress', 'Waits for the image ', waits.get('image')[0].image],
+    waits.has('window') && ['idle', 'Waiting for a deployment window', until(waits.get('window')[0].until)],
+    waits.has('image') && ['progress', 'Waiting for the image ', waits.get('image')[0].image],
     ...canariesOf(source).map(({ name, rollout: { canary } }) => [
       canary.phase === 'waiting' ? 'decision' : 'progress',
       `Canary of ${name}: ${canary.phase}`,

@@ -144,7 +144,7 @@ def test_service_inspect_omits_empty_fields(stackd: CliRunner) -> None:
     stackd.control.service_list = (a_service(),)
     out = stackd("service", "inspect", "shop_web").out
     assert "Replicas:         3/3 running, 3 up to date\n" in out
-    assert "Frozen" not in out
+    assert "Internal error" not in out
     assert out.endswith("Spec:\n container:\n  image: nginx:1.25\n")
 
 

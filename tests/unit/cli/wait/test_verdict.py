@@ -102,7 +102,10 @@ def test_rollout_result_is_waiting_during_a_rollback() -> None:
 
 def test_service_frozen_after_an_internal_error_fails_the_rollout_with_the_reason() -> None:
     (verdict,) = verdicts([a_service(frozen="division by zero")], WEB)
-    assert (verdict.result, verdict.reason) == (RolloutResult.FAILED, "frozen: division by zero")
+    assert (verdict.result, verdict.reason) == (
+        RolloutResult.FAILED,
+        "waiting for a new deployment after an internal error: division by zero",
+    )
 
 
 def test_service_with_failed_health_counts_as_failed_without_a_rollout() -> None:

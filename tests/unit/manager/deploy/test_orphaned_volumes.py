@@ -73,7 +73,7 @@ def test_commit_with_a_rename_is_not_deployed_until_the_new_volume_has_the_old_n
         assert "`stackd sync main --abandon-volume shop_data`" in held.value.hint
         assert manager.service("shop_db") == before
         (problem,) = (await manager.calls.call(STATUS, Empty(), ANN)).problems
-        assert (problem.level, "held back" in problem.what, "shop_data" in problem.why) == ("act", True, True)
+        assert (problem.level, "is waiting" in problem.what, "shop_data" in problem.why) == ("act", True, True)
 
         await push(manager, a_stack(**renamed | {"options": "{name: shop_data}"}))
         assert [copy.name for copy in manager.view.volumes.values()] == ["shop_data"]

@@ -43,7 +43,9 @@ def test_rollback_restores_all_stacks_and_pauses_git_sync_until_a_newer_commit()
         status = await manager.calls.call(STATUS, Empty(), ANN)
         (source,) = status.sources
         assert (source.standing, source.label, source.hold.commit) == ("held", "aaaa1111", "bbbb2222")
-        assert "source main is held at aaaa1111" in [problem.what for problem in status.problems]
+        assert "source main was rolled back to aaaa1111, and is waiting for a new commit" in [
+            problem.what for problem in status.problems
+        ]
         assert (source.error, status.sync) == ("", "out-of-sync")
         latest = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0]
         assert (latest.commit, latest.back_from, latest.principal) == ("aaaa1111", "bbbb2222", "local-user:ann")

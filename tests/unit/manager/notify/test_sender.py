@@ -122,7 +122,7 @@ def test_failed_notification_target_is_retried_without_repeating_the_others() ->
         targets.broken = set()
         await asyncio.sleep(60)
         await telling.reconcile()
-        assert targets.received == [(one, "changes to shop are awaiting approval") for one in ("phone", "chat")]
+        assert targets.received == [(one, "changes to shop are waiting for approval") for one in ("phone", "chat")]
         (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
         assert 'there is no secret "pager"' in source.untold
 
@@ -194,7 +194,7 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
         await repository.push("bbbb2222", shop="bad")
         await manager.until(lambda: repository.images() == {"shop_web": "v1"} and repository.converged())
         await targets.telling(manager).reconcile()
-        assert targets.received == [("chat", "source main is held at aaaa1111")]
+        assert targets.received == [("chat", "source main was rolled back to aaaa1111, and is waiting for a new commit")]
         assert targets.news[-1].evidence == ("shop_web.1: exit 1", "no such table")
         await repository.push("cccc3333", shop="v2")
         await targets.telling(manager).reconcile()

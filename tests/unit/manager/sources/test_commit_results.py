@@ -82,6 +82,7 @@ def test_production_waits_through_the_promotion_and_stops_at_an_approval_or_a_fa
         await pipeline.image_after(31)
         bad = await pipeline.push("bad")
         assert [(await result(pipeline.production, one)).state for one in (good, bad)] == ["blocked", "failed"]
+        assert "waiting for approval; run `stackd approve production`" in (await result(pipeline.production, good)).message
 
     play(story, FaultyNode())
 

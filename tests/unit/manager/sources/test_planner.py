@@ -97,7 +97,10 @@ def test_plan_digest_ignores_unrelated_deployments_but_changes_with_the_planned_
         manager.registry["app:2"] = "sha256:" + "a" * 64
         source.commit({"shop.yaml": app("app:2")})
         plan = await source.plan()
-        assert (plan.changes, plan.deferred) == (True, ("the commit waits for an approval",))
+        assert (plan.changes, plan.deferred) == (
+            True,
+            ("the commit is waiting for approval; run `stackd approve main` to deploy it",),
+        )
         await manager.apply(a_stack("other", a_service(replicas=2)))
         await source.planner.check_digest(PlanSourceRequest(source="main", commit=plan.commit.id), plan.digest)
         manager.registry["app:2"] = "sha256:" + "b" * 64
@@ -116,7 +119,10 @@ def test_plan_of_a_suspended_source_shows_the_changed_config_and_all_that_it_wai
         source.commit({"conf": "new", ".stackd.yaml": "approval: manual"})
         plan = await source.plan()
         assert plan.services[0].files[0].lines[1:] == ("-old", "+new")
-        assert plan.deferred == ("the source is suspended until `stackd source resume main`", "shop waits for an approval")
+        assert plan.deferred == (
+            "the commit is waiting for its suspended source; run `stackd source resume main` to resume it",
+            "shop is waiting for approval; run `stackd approve main` to deploy it",
+        )
 
     play(story)
 

@@ -367,7 +367,7 @@ def test_chosen_commit_is_promoted_with_its_tested_build_although_a_newer_one_ha
         await pipeline.image_after(31)
         manager.registry["app:2"] = NEWER
         plan = await pipeline.production.planner.plan(PlanSourceRequest(source="production", commit=chosen), values=True)
-        assert plan.deferred == ("the commit waits for an approval",)
+        assert plan.deferred == ("the commit is waiting for approval; run `stackd approve production` to deploy it",)
         assert (await approve(untested), await approve(chosen)) == ("source.stale", "")
         assert (await pipeline.image_after(0), pipeline.container().digest) == ("app:2", TESTED)
         assert await pipeline.image_after(1) == "app:2"

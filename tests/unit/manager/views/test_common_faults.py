@@ -124,7 +124,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
     ),
     "full disk": (
         full_disk,
-        "shop_web.1 is stuck",
+        "shop_web.1 is waiting to start",
         "no room on the host's disk: [Errno 28] No space left on device",
         "0 of 1 task running",
         "free disk space on host1: run `stackd image prune` there to remove unused images",
@@ -154,7 +154,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
     "removal held back": (
         source_says(held_prune=("blog", "shop")),
         "source main no longer has blog, shop",
-        "the removal is held back until it is approved",
+        "the removal is waiting for approval",
         "the stacks keep running",
         "run `stackd sync main --approve-prune` to remove them, or restore their files to keep them",
     ),

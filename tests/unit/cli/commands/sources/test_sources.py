@@ -25,7 +25,7 @@ from stackd.api.control.sources import (
     SuspendSourceRequest,
 )
 from stackd.api.node import InitRequest
-from stackd.api.views import SuspensionView, WaitView
+from stackd.api.views import HoldView, SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
@@ -213,6 +213,29 @@ def test_git_source_inspect_shows_why_and_since_when_stacks_are_waiting_to_be_de
     page = stackd("source", "inspect", "main").out
     assert "shop for `stackd approve main` (since " in page
     assert "blog for its deployment window at 2026-01-01T22:00:00.000Z (since " in page
+
+
+@pytest.mark.parametrize(
+    ("standing", "fields", "reason", "command"),
+    [
+        ("awaiting-approval", {"awaits": "3f2a91c0"}, "approval", "approve main"),
+        ("held-back", {"held_prune": ("blog",)}, "approval", "sync main --approve-prune"),
+        ("held", {"hold": HoldView(commit="bad", principal="system:stackd", at=None)}, "a new commit", "source resume main"),
+        (
+            "waiting",
+            {"waits": (WaitView(stack="blog", reason="window", since=None, until=None),)},
+            "a window",
+            "approve main --now",
+        ),
+    ],
+)
+def test_waiting_source_shows_its_reason_and_command_and_keeps_its_json_value(stackd, standing, fields, reason, command):
+    with_sources(stackd, source := a_source(standing=standing, **fields))
+    stackd.control.state = a_status(sources=(source,))
+    for page in (stackd("status").out, stackd("source", "inspect", "main").out):
+        assert f"  waiting for {reason}" in page
+        assert f"`stackd {command}`" in page
+    assert msgspec.json.decode(stackd("source", "ls", "-o", "json").out)["items"][0]["standing"] == standing
 
 
 def test_approve_deploys_outside_the_allowed_hours_only_with_the_now_flag(stackd: CliRunner) -> None:

@@ -91,7 +91,7 @@ def test_status_works_out_problems_itself_if_an_older_manager_does_not_report_th
     out = stackd("status").out
     assert "problem[spec.key.unknown]: source main cannot be synced: stack.yaml has 1 error" in out
     assert "warning: source main: x has no effect" in out
-    assert "problem: source main no longer has blog, wiki: the removal is held back" in out
+    assert "problem: source main no longer has blog, wiki: the removal is waiting for approval" in out
     assert "stackd sync main --approve-prune" in out
     assert out.endswith("No stacks are deployed.\n")
 
@@ -100,9 +100,11 @@ def test_status_shows_stack_removals_awaiting_approval_in_the_summary_and_the_so
     source = a_source(held_prune=("blog",), standing="held-back", moved=True)
     stackd.control.state = a_status(sources=(source,), sync="out-of-sync", converged=False, held_back=("blog",))
     head, note, sources, _ = stackd("status").out.split("\n\n")
-    assert "Sync       out-of-sync (removal held back: blog)\n" in head
-    assert "held back" in sources
-    assert note.startswith("problem: source main points to a new location, which lacks blog: the removal is held back")
+    assert "Sync       out-of-sync (removal waiting for approval: blog)\n" in head
+    assert "waiting for approval" in sources
+    assert note.startswith(
+        "problem: source main points to a new location, which lacks blog: the removal is waiting for approval"
+    )
 
 
 def test_sync_command_syncs_only_the_named_git_source_and_prints_the_status(stackd: CliRunner) -> None:

@@ -20,6 +20,7 @@ from tests.support.fakes.control_service import (
     a_rollout,
     a_service,
     a_service_plan,
+    a_source,
     a_stack,
     a_status,
     an_event,
@@ -144,9 +145,9 @@ def test_apply_exits_with_7_and_names_the_user_whose_change_superseded_it(stackd
 
 
 def test_apply_mentions_unrelated_stack_removals_that_await_approval(stackd: CliRunner, shop: str) -> None:
-    assert "held back" not in stackd("apply", "-f", shop).err
-    stackd.control.state = a_status(held_back=("blog",))
-    assert "Removal held back: blog; run `stackd status` for details." in stackd("apply", "-f", shop).err
+    assert "waiting" not in stackd("apply", "-f", shop).err
+    stackd.control.state = a_status(held_back=("blog",), sources=(a_source(held_prune=("blog",)),))
+    assert "blog is waiting for approval\n  hint: run `stackd sync main --approve-prune`" in stackd("apply", "-f", shop).err
 
 
 def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: CliRunner, shop: str) -> None:
@@ -197,11 +198,11 @@ def test_json_result_has_each_warning_that_was_printed(stackd: CliRunner, shop: 
     stackd.control.planned = structs.replace(stackd.control.planned, warnings=(planned, both))
     stackd.control.apply_response = structs.replace(stackd.control.apply_response, warnings=(both, late))
     closed = ProblemView(level="know", kind="port", subject="shop_web", stack="shop", what="port 80 is closed")
-    stackd.control.state = a_status(problems=(closed,), held_back=("blog",))
+    stackd.control.state = a_status(problems=(closed,), held_back=("blog",), sources=(a_source(held_prune=("blog",)),))
     ended = stackd("apply", "-f", shop, "-o", "json")
     of_file, *others = (one["message"] for one in json.loads(ended.out)["warnings"])
     assert of_file.startswith(f"{shop}:5:5: ")
-    assert others == [planned.message, both.message, late.message, closed.what, "Removal held back: blog"]
+    assert others == [planned.message, both.message, late.message, closed.what, "the removal of blog is waiting for approval"]
     assert all(ended.err.count(message) == 1 for message in others)
 
 

@@ -146,7 +146,7 @@ def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: CliRunner, shop:
     stackd.control.planned = a_plan(a_service_plan(blocked="no suitable node (insufficient memory on 1 node)"))
     ended = stackd("plan", "-f", shop)
     assert ended.code == 3
-    assert "blocked    no suitable node" in ended.out
+    assert "waiting    no suitable node" in ended.out
     assert "error[plan.blocked]: shop_web: no suitable node" in ended.err
 
 

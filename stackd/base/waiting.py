@@ -1,0 +1,38 @@
+"""The wording of changes that wait for a user: "waiting", the reason, and the command that ends it (design/054).
+
+JSON keeps its released values, such as `held` and `blocked`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Awaited:
+    """Something that a change waits for. `command` has a placeholder for the source, and `purpose` says what it does."""
+
+    reason: str
+    command: str
+    purpose: str
+
+    @property
+    def state(self) -> str:
+        return f"waiting for {self.reason}"
+
+    def hint(self, source: str) -> str:
+        return f"run `stackd {self.command.format(source)}` to {self.purpose}"
+
+    def describe(self, subject: str, source: str) -> str:
+        """Return the reason and the command in one line, for text that has no separate hint."""
+        return f"{subject} is {self.state}; {self.hint(source)}"
+
+
+APPROVAL = Awaited("approval", "approve {}", "deploy it")
+LOSS_APPROVAL = Awaited("approval", "sync {} --approve-prune", "approve it")
+WINDOW = Awaited("its deployment window", "approve {} --now", "deploy immediately")
+NEW_COMMIT = Awaited("a new commit", "source resume {}", "try the rolled back commit again")
+RESUMPTION = Awaited("its suspended source", "source resume {}", "resume it")
+
+AFTER_STACK_ROLLBACK = "waiting for a change after its rollback"
+AFTER_FAULT = "waiting for a new deployment after an internal error"
