@@ -88,3 +88,14 @@ def test_the_hint_for_a_commit_ends_its_problem(shape, build, kind):
             advance(run.wait(1))
         advance(release(run, build))
         advance(follow_hint(run, kind))
+
+
+@pytest.mark.parametrize("shape", ["auto-rollback", "pipeline"])
+def test_a_wait_that_begins_after_a_rollback_does_not_call_the_service_converged(shape):
+    with simulation(SHAPES[shape], seed=1) as (run, advance):
+        for build, code, state in (("crash", 6, "rolled back"), ("good", 0, "converged")):
+            advance(release(run, build))
+            advance(enter(run, "sync --wait"))
+            command = advance(enter(run, "sync --wait"))
+            states = re.findall(rf"{WEB} .* running  (.*)", command.output)
+            assert (command.exit_code, states[-1]) == (code, state), command.output

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -93,7 +93,23 @@ def _expectation(
         submissions=submissions,
         revisions=tuple(states) if reports_revisions else (),
         needs_all=True,
+        undone=frozenset(name for one in selected_sources(status, source) for name in _undone_services(one, services)),
     )
+
+
+def _undone_services(source: SourceView, services: Sequence[ServiceView]) -> Iterator[str]:
+    """Yield the services that a rollback keeps from what `source` has: a whole stack's, unless some went back by themselves."""
+    held = set(source.held_stacks or (source.stacks if source.hold else ()))  # a manager before 1.2 holds the whole source
+    stacks = held.union(source.stacks if source.state == "rolled_back" else ())
+    by_themselves = [one for one in services if one.stack in stacks and _has_gone_back(one)]
+    whole = held - {one.stack for one in by_themselves}
+    yield from (one.name for one in by_themselves)
+    yield from (one.name for one in services if one.stack in whole)
+
+
+def _has_gone_back(service: ServiceView) -> bool:
+    is_underway = service.rollout is not None and service.rollout.state == "rollback_started"
+    return is_underway or bool(service.outcome and service.outcome.rollback)
 
 
 def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:

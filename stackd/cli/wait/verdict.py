@@ -37,7 +37,8 @@ class RolloutExpectation:
 
     `revisions` has the IDs of the deployments whose stored results decide. Without any, the services' outcomes do.
     `fails_fast` ends the wait when a service keeps crashing. With `needs_all`, the services of stacks that the revisions
-    didn't change must converge too.
+    didn't change must converge too. `undone` has the services that a rollback had returned to an earlier version before the
+    wait began.
     """
 
     services: tuple[str, ...]
@@ -49,16 +50,20 @@ class RolloutExpectation:
     revisions: tuple[str, ...] = ()
     fails_fast: bool = False
     needs_all: bool = False
+    undone: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The rollout result of one service, with its reason. `problem` is the manager's diagnosis, if any."""
+    """The rollout result of one service, with its reason. `problem` is the manager's diagnosis, if any. A service that
+    `is_undone` has converged, but not on the version that its source has.
+    """
 
     name: str
     result: RolloutResult
     reason: str = ""
     problem: ProblemView | None = None
+    is_undone: bool = False
 
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
@@ -85,6 +90,8 @@ def latest_change(name: str, events: Iterable[EventView]) -> str:
 
 def converged_verdict(service: ServiceView, expectation: RolloutExpectation) -> Verdict:
     """Describe a converged service, with the result of its canary if the awaited update had one."""
+    if service.name in expectation.undone:
+        return Verdict(service.name, RolloutResult.CONVERGED, is_undone=True)
     rollout = service.rollout
     if rollout is None or rollout.canary is None or expectation.earlier_rollouts.get(service.name) == rollout.started_at:
         return Verdict(service.name, RolloutResult.CONVERGED)
@@ -146,5 +153,5 @@ def _state_text(verdict: Verdict, service: ServiceView) -> str:
         if _canary_phase(service):
             return verdict.reason
         return "  ".join(filter(None, (state, verdict.reason)))
-    word = verdict.result.value.replace("-", " ")
+    word = "rolled back" if verdict.is_undone else verdict.result.value.replace("-", " ")
     return f"{word}: {verdict.reason}" if verdict.reason else word

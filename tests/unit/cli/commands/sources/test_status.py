@@ -135,11 +135,12 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> 
     assert "source main was reverted to good: shop_web: no such image" in ended.err
 
     hold = HoldView(commit="bad", principal="system:stackd", at=None)
-    stackd.control.state = a_status(sources=(a_source(seen="bad", label="good", hold=hold),))
+    stackd.control.state = a_status(sources=(a_source(seen="bad", label="good", hold=hold, stacks=("shop",)),))
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
     ended = stackd("sync", "--wait")
     assert ended.code == 6, "the commit was reverted before the wait began"
     assert "bad was rolled back, and the source was reverted to good" in ended.err
+    assert "running  rolled back\n" in ended.err
 
 
 @pytest.mark.parametrize(("result", "code"), [("failed", 5), ("converged", 0)])
