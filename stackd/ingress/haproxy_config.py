@@ -210,7 +210,10 @@ if {{ var(txn.route) -m beg -- -|| }}
   http-request track-sc0 var(txn.route),field(2,|) table {counters}
   http-request allow if !has_rules !{{ var(txn.normalized) -m found }}
 lua: http-request lua.request
-  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
+  http-request set-var(txn.recheck) bool(1) if !{{ var(txn.passed) -m found }} {{ var(txn.has_asked) -m found }} \
+!{{ var(txn.route) -m beg {waiting}| }}
+  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }} !{{ var(txn.recheck) -m found }}
+  use_backend recheck if {{ var(txn.recheck) -m found }}
   use_backend %[var(txn.route),field(1,|),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
 {{ var(txn.route),field(1,|),map_str({folder}/{canary_map}) -m found }}
   use_backend %[var(txn.route),field(1,|)]
@@ -229,6 +232,17 @@ frontend auth from common
   http-request set-var(txn.unused) path,map_str({folder}/{backend_map}),map_str({folder}/{rule_map}),\
 map_beg({folder}/{guard_map}),map_str({folder}/{target_map}),map_ip({folder}/{trusted}) if FALSE
   use_backend %[var(txn.route),field(1,|)]
+
+# An abandonable frontend cuts authentication short if the client finishes sending. Here the checks run to their end.
+backend recheck from common
+  retry-on conn-failure
+  timeout server 24d
+  http-request set-var(txn.normalized) str(due) if {{ var(txn.normalized) -m found }}
+lua: http-request lua.normalize if {{ var(txn.normalized) -m found }}
+  http-request deny deny_status 400 if {{ var(txn.normalized) -m str due invalid }}
+lua: http-request lua.request
+  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
+  server {waiting} {waiting_address} {with_ticket}
 
 backend {waiting} from abandonable
   retry-on conn-failure

@@ -236,7 +236,7 @@ end
 local bucket_of, keep_bucket = new_cache(50000)
 
 local function check_rate(txn, rules)
-  if not rules.rate then return end
+  if not rules.rate or txn:get_var("txn.has_asked") then return end -- a request that is checked again counts once
   local interval, burst = 1 / tonumber(rules.rate[1][1]), tonumber(rules.rate[1][2])
   local time = core.now()
   local now = time.sec + time.usec / 1e6
@@ -251,6 +251,14 @@ local function sha256(txn, text)
   return txn.c:hex(txn.c:digest(text, "sha256"))
 end
 
+-- Return a socket for a question about a request. If HAProxy ends the action while it waits, the backend `recheck` repeats it.
+local function open_socket(txn)
+  txn:set_var("txn.has_asked", true)
+  local socket = core.tcp()
+  socket:settimeout(AUTH_TIMEOUT_SECONDS)
+  return socket
+end
+
 local verdict_of, keep_verdict = new_cache(10000)
 
 -- Return true if a password matches a hash, or nil if that can't be determined now. The daemon verifies htpasswd hashes,
@@ -260,8 +268,7 @@ local function matches_hash(txn, password, hash)
   if salt then return sha256(txn, salt .. password) == digest end
   local key = sha256(txn, hash .. ":" .. password)
   if verdict_of(key) ~= nil then return verdict_of(key) end
-  local socket = core.tcp()
-  socket:settimeout(AUTH_TIMEOUT_SECONDS)
+  local socket = open_socket(txn)
   local verdict = socket:connect("unix@/passwords.sock")
     and socket:send(hash .. " " .. encode(password, "%W") .. "\n")
     and socket:receive("*l")
@@ -310,8 +317,7 @@ local function ask_auth_service(txn, backend, authority, target)
   each_header(txn.http:req_get_headers(), function(name, value)
     if not NOT_TO_AUTH[name:gsub("_", "-")] then lines[#lines + 1] = name .. ": " .. value end
   end)
-  local socket = core.tcp()
-  socket:settimeout(AUTH_TIMEOUT_SECONDS)
+  local socket = open_socket(txn)
   local line = socket:connect(AUTH_FRONTEND) and socket:send(table.concat(lines, "\r\n") .. "\r\n\r\n") and socket:receive("*l")
   local response = { status = tonumber((line or ""):match("^HTTP/1%.%d (%d%d%d)")), headers = {}, body = "" }
   while response.status and line and line ~= "" do

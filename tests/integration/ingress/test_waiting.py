@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import socket
+from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.ids import TaskId
-from stackd.ingress import haproxy_config
+from stackd.ingress import haproxy_config, reconciler
 from stackd.ingress.desired_state import AuthService, IngressRoute, RouteBackend
+from stackd.ingress.haproxy_process import MAX_LOG_BYTES
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
-from stackd.spec.routing.rules import BasicAuth, ForwardAuth, Rules
+from stackd.spec.routing.rules import BasicAuth, ForwardAuth, RateLimit, Rules
 from tests.integration.ingress.test_connections import until
+from tests.integration.ingress.test_rules import AUTH, AUTHELIA, USERS
 from tests.support.servers.ingress_proxy import AUTH_PORT, SESSION, TASK, ProxyUnderTest, a_route, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
@@ -65,12 +69,50 @@ def test_request_is_not_delivered_after_its_client_has_gone(proxy, clients) -> N
     assert (proxy.get("a.test/").status, proxy.task.requests) == (200, ["/"])
 
 
+def send_and_half_close(proxy: ProxyUnderTest, url: str, header: str = "Accept: */*") -> int:
+    """Send a request and the end of the stream in one segment, and return the response's status."""
+    host, _, path = url.partition("/")
+    with proxy.inside(lambda: socket.create_connection(("127.0.0.1", 80), 30)) as client:
+        client.sendall(f"GET /{path} HTTP/1.0\r\nHost: {host}\r\n{header}\r\n\r\n".encode(), socket.MSG_MORE)
+        client.shutdown(socket.SHUT_WR)
+        return int(client.recv(100).split()[1])
+
+
 def test_request_that_does_not_wait_is_answered_although_its_client_has_finished_sending(proxy) -> None:
     proxy.serve(a_route("a.test", secure=False))
-    with proxy.inside(lambda: socket.create_connection(("127.0.0.1", 80), 30)) as client:
-        client.sendall(b"GET /sleep/0.1 HTTP/1.0\r\nHost: a.test\r\n\r\n")
-        client.shutdown(socket.SHUT_WR)
-        assert b" 200 " in client.recv(100)
+    assert send_and_half_close(proxy, "a.test/sleep/0.1") == 200
+
+
+@pytest.mark.parametrize("kind", ["service", "hash"])
+def test_client_that_has_finished_sending_is_authenticated_like_any_other(proxy, kind) -> None:
+    if kind == "service":
+        rules, right, wrong, refusal = AUTHELIA, f"Cookie: {SESSION}", ["Cookie: none"] * 2, 302
+    else:
+        right, *wrong = (f"Authorization: Basic {b64encode(b'bob:' + one).decode()}" for one in (b"hashed", b"a", b"b"))
+        rules, refusal = USERS, 401
+    rules = replace(rules, add_prefix="/x", rate_limit=RateLimit(per_second=0.001, burst=2))
+    proxy.serve(a_route("a.test", secure=False), a_route("a.test/admin", rules, auth=AUTH, secure=False))
+    assert [send_and_half_close(proxy, "a.test/admin", one) for one in (wrong[0], right, right)] == [refusal, 200, 429]
+    assert send_and_half_close(proxy, "a.test/admin/../y", wrong[1]) == refusal
+    assert proxy.task.requests == ["/x/admin"]
+
+
+def test_authenticated_request_is_not_delivered_after_its_client_has_gone(proxy) -> None:
+    proxy.serve(waiting(rules=AUTHELIA, auth=AUTH, secure=False))
+    assert send_and_half_close(proxy, "a.test/", f"Cookie: {SESSION}") != 200
+    proxy.serve(a_route("a.test"))
+    until_waiting(proxy, 0)
+    assert proxy.task.requests == []
+
+
+def test_log_of_the_proxy_is_rotated_while_it_runs(proxy, monkeypatch) -> None:
+    monkeypatch.setattr(reconciler, "CHECK_INTERVAL_SECONDS", 0.1)
+    proxy.serve(a_route("a.test"))
+    (log := proxy.folder / "log").write_bytes(bytes(MAX_LOG_BYTES + 1))
+    until(lambda: log.stat().st_size < MAX_LOG_BYTES)
+    proxy.serve(a_route("a.test", servers=(CRASHED,)))
+    until(lambda: b"crashed" in log.read_bytes())
+    assert log.stat().st_size < MAX_LOG_BYTES
 
 
 def test_request_waits_if_the_task_has_crashed_before_the_managers_know(proxy, clients) -> None:
