@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND
+from stackd.engine.slots.old_version import old_task_to_restart
 from stackd.engine.slots.readiness import has_converged, was_stable
 from stackd.engine.slots.slots import Slot, is_lost, is_unplaceable, slots_of, still_stopping
 from stackd.engine.state.model import Service, Task
@@ -35,6 +36,8 @@ def serves(view: View, task: Task) -> bool:
 def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:
     if is_terminal(view.status_of(task.id).state) or is_lost(view, task):
         return False
+    if old_task_to_restart(view, service, slot) is not None:
+        return True
     if is_unplaceable(view, task) and still_stopping(view, slot) is None:  # a predecessor may be about to make room
         return False
     earlier = [one for one in slot.tasks if one.version < task.version and one.spec == task.spec][-CRASH_LOOP_LENGTH:]

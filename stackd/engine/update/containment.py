@@ -6,6 +6,7 @@ Restarts, drains and scaling create tasks outside the updater's limits. These fu
 from __future__ import annotations
 
 from stackd.engine.slots.data_at_stop import data_before_release
+from stackd.engine.slots.old_version import has_started_newest
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
@@ -102,9 +103,5 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
     if (data := data_before_release(slots.service)) and slot.key in data.opened:
         return True
-    return has_started_newest(slots, slot) and bool(pinning_data(slots.draft, slots.service, slots.wanted.spec, slot.key[0]))
-
-
-def has_started_newest(slots: SlotSet, slot: Slot) -> bool:
-    statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
-    return any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
+    view, service = slots.draft, slots.service
+    return has_started_newest(view, service, slot) and bool(pinning_data(view, service, slots.wanted.spec, slot.key[0]))

@@ -9,6 +9,9 @@ from tests.explore.shapes import STACK, WEB
 CAUSES = {"crash": "non-zero exit (1)", "unreachable": "listens on 127.0.0.1"}
 """The bad builds that never serve, and what a deployment says about each."""
 
+NEVER_START = ("unplaceable", "unpullable")
+"""The bad builds whose release excuses no failed request."""
+
 CRASH_LOOP_SECONDS = 30
 
 
@@ -39,7 +42,8 @@ class Requests(Check):
             self._is_covered = False
 
     def redefined(self, service, before, after):
-        if service == WEB and after and not after.build.is_good:
+        is_bad = service == WEB and after and not after.build.is_good
+        if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
             is_down = self.exempt(not self.run.serving(), "unless a release is under way")
             is_safe = self.shape.has_line and not self.shape.has_volume and not is_down
             self._is_covered &= not self.exempt(not is_safe, "Otherwise the site is down until you roll back")
@@ -65,7 +69,8 @@ class Requests(Check):
     def exited(self, process):
         if process.exit_code == KILLED:
             is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "or keeps crashing")
-            self._is_covered &= not (is_repeated or self.exempt(self.world.is_deploying(), "unless a release is under way"))
+            may_start = self.world.is_deploying() and self.run.release.build.kind not in NEVER_START
+            self._is_covered &= not (is_repeated or self.exempt(may_start, "unless a release is under way"))
             self._killed_at = self.world.now()
         if self._is_covered and process.exit_code == STOPPED:
             is_routed = any(one is process for one, _ in self.world.backends().values())

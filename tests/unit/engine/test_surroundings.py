@@ -3,11 +3,12 @@
 import pytest
 
 from stackd.base.time import SECOND
+from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
-from stackd.spec.stack import RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder
-from tests.support.builders.engine import ToyCluster, a_spec, once, settings
+from stackd.spec.stack import Resources, RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder
+from tests.support.builders.engine import ToyCluster, a_spec, on, once, settings
 
 
 def running(spec=None, wanted=None, **options):
@@ -151,3 +152,30 @@ def test_replica_that_crashed_before_the_pull_failed_returns_to_its_old_version(
     cluster.run(a_spec("v3" if is_rejected else "v2"), wanted)
     cluster.settle()
     assert cluster.health().converged
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize("crashes_first", [False, True])
+@pytest.mark.parametrize(
+    "changed",
+    [
+        pytest.param(a_spec("v2", placement=on("node.labels.big==yes")), id="constraint"),
+        pytest.param(a_spec(restart=RestartPolicy(), placement=on("node.labels.big==yes")), id="constraint alone"),
+        pytest.param(a_spec("v2", reservations=Resources(nano_cpus=20 * 10**9)), id="reservation"),
+    ],
+)
+def test_crashed_replica_runs_its_old_version_until_the_new_one_has_a_node(order, crashes_first, changed):
+    wanted = settings(update=UpdateConfig(order=order))
+    cluster = running(a_spec(restart=RestartPolicy()), wanted)
+    if not crashes_first:
+        cluster.run(changed, wanted)
+    for _ in range(2):
+        cluster.report(cluster.running()[0], TaskState.FAILED)
+        cluster.run(changed, wanted)
+        for _ in range(20):
+            assert cluster.running() or requests_wait(cluster.view, cluster.service())
+            cluster.round(SECOND)
+        assert cluster.images() == ["v1"]
+    big = cluster.join(2, cpus=32, labels={"big": "yes"})
+    cluster.settle()
+    assert [task.node_id for task in cluster.running()] == [big]
