@@ -83,8 +83,8 @@ async def deploy_files(run, files, *options, **keywords):
         return await run.stackd("apply", "-f", ".", "--yes", *reverts, *options, **keywords)
 
 
-async def commit(run, release):
-    push(run, release)
+async def commit(run, release, *, has_wrong_port=False):
+    push(run, release._replace(has_wrong_port=has_wrong_port))
     await deploy(run)
 
 
@@ -155,6 +155,15 @@ operation("wrong", lambda run: run.shape.has_smoke_test or (run.shape.has_canary
 operation("late-crash", lambda run: run.shape.on_docker or run.shape.is_generated)(partial(release, kind="late-crash"))
 operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
+
+
+@operation("wrong-port", lambda run: run.shape.has_route)
+async def mistype_port(run):
+    """Change only the port of a route that works. The next commit corrects it."""
+    is_served = run.release.is_good and {one.build for one in run.serving()} == {run.release.build}
+    if not is_served or run.is_stopped or run.world.is_deploying():
+        raise NotApplicable
+    await commit(run, run.release, has_wrong_port=True)
 
 
 @operation("late-image", lambda run: run.shape.has_migration and hasattr(run.world, "published_at"))

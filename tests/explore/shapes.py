@@ -53,14 +53,15 @@ class Release(NamedTuple):
     worker: Build | None = None
     worker_name: str = "worker"
     secret: str = ""
+    has_wrong_port: bool = False
 
     @property
     def is_good(self):
-        return self.build.is_good and (self.worker is None or self.worker.is_good)
+        return self.build.is_good and not self.has_wrong_port and (self.worker is None or self.worker.is_good)
 
     @property
     def outlasts_monitor(self):
-        return self.build.outlasts_monitor and (self.worker is None or self.worker.is_good)
+        return self.build.outlasts_monitor and not self.has_wrong_port and (self.worker is None or self.worker.is_good)
 
 
 @dataclass(frozen=True)
@@ -143,7 +144,7 @@ class Shape:
         web = program("web", build) | {"deploy": self._deploy(release.replicas, placement), "x-stackd": {"update": update}}
         services = {"web": web}
         if self.has_route:
-            web["x-stackd"]["route"] = {"host": "app.test", "port": build.port, "tls": "off"}
+            web["x-stackd"]["route"] = {"host": "app.test", "port": 80 if release.has_wrong_port else build.port, "tls": "off"}
         if self.has_data:
             web["volumes"] = [self.data_mount]
         if self.fills_node:

@@ -6,7 +6,6 @@ no task.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache, partial
 
@@ -21,16 +20,14 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, reachable_ports
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.routes import has_ingress_node, routers_of
+from stackd.engine.state.port_targets import lends_network, port_targets
+from stackd.engine.state.routes import routers_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 
 NAMES_MAX = 32
 """Most routes and ports that a task stores."""
-
-POOL_SIZE = 10
-"""So many consecutive published ports are a pool, as for passive FTP. Its sockets come and go with the clients."""
 
 
 def inherit_served_ports(draft: Draft) -> None:
@@ -39,7 +36,7 @@ def inherit_served_ports(draft: Draft) -> None:
     @cache
     def is_exposed(id: ServiceId) -> bool:
         service = draft.services.get(id)
-        return service is not None and not service.iteration and bool(_targets(draft, service))
+        return service is not None and not service.iteration and bool(port_targets(draft, service))
 
     of_service = cache(partial(served_by_service, draft))
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
@@ -76,15 +73,15 @@ def _served_by(view: View, task: Task) -> set[str]:
         return set()
     listening = reachable_ports(status.listeners)
     listening |= {IMAGE_PORT} if status.image_port in listening else set()
-    served = {name for name, ports in _targets(view, _version_of(service, task)).items() if ports <= listening}
+    served = {name for name, ports in port_targets(view, _version_of(service, task)).items() if ports <= listening}
     return served if is_running(view, task) else served.union(task.must_serve)
 
 
 def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | None:
     """Return the ports on which a task must listen unless it has a health check, or None if there are none."""
-    if not task.must_serve or _lends_network(view, service):
+    if not task.must_serve or lends_network(view, service):
         return None
-    targets = _targets(view, _version_of(service, task), with_routes=bool(task.attachments))
+    targets = port_targets(view, _version_of(service, task), with_routes=bool(task.attachments))
     if not (ports := {port for name in task.must_serve for port in targets.get(name, ())}):
         return None
     return AwaitedPorts(
@@ -95,39 +92,5 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
     )
 
 
-def _targets(view: View, version: Service, *, with_routes: bool = True) -> dict[str, set[int]]:
-    """Return the TCP ports to which the routes and published ports of a service's version lead, by name. Each target also has
-    a name of its own, so it stays awaited when its route is renamed.
-    """
-    row = view.specs.get(version.spec)
-    published = [port for port in row.spec.ports if port.protocol == "tcp"] if row is not None else []
-    pooled = _pooled({port.target for port in published})
-    found = [
-        (f"port {port.published}" if port.published else "", port.target) for port in published if port.target not in pooled
-    ]
-    if with_routes and (version.settings.routes or has_ingress_node(view)):
-        default = min(version.settings.exposed_ports, default=IMAGE_PORT)
-        routes = (one.route for one in routers_of(view, version) if one.unusable is None and not one.route.redirect)
-        found += [(f"route {route.host}{route.path}", route.port or default) for route in routes]
-    targets = defaultdict[str, set[int]](set)
-    for name, port in found:
-        for one in filter(None, (name, str(port))):
-            targets[one].add(port)
-    return targets
-
-
-def _pooled(ports: set[int]) -> set[int]:
-    runs = (range(first, first + POOL_SIZE) for first in ports)
-    return {port for run in runs if ports.issuperset(run) for port in run}
-
-
 def _version_of(service: Service, task: Task) -> Service:
     return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
-
-
-def _lends_network(view: View, service: Service) -> bool:
-    """Return True if other services share this one's network. The listeners may be theirs, and they start only once it runs."""
-    rows = filter(None, (view.specs.get(user.spec) for user in view.dependents_of(service)))
-    return any(
-        row.spec.network_of and view.full_service_name(service.stack, row.spec.network_of) == service.name for row in rows
-    )

@@ -18,6 +18,7 @@ from stackd.engine.slots.group_turns import find_group_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, takes_over_at
 from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
@@ -45,7 +46,7 @@ def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited:
     """
     allowed, deadline = _allowed_time(view, service), before.deadline
     is_excused = has_excused_wait(view, service) or any(row is not None and _may_still_finish(view, row) for row in awaited)
-    if not allowed or is_excused:
+    if not allowed or (is_excused and not find_port_wait(view, service)):
         return Deadline()
     if deadline.is_missed:
         return deadline

@@ -47,7 +47,7 @@ def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:
     if task.gate is not None and not task.replaces and task.gate.not_before - task.created_at >= WAIT_SECONDS * SECOND:
         return False
     outcome = view.outcomes.get(service.id)
-    if outcome is None or outcome.cause is None or task.spec != service.submitted.spec:
+    if outcome is None or outcome.cause is None or service.next is not None or task.spec != service.spec:
         return True
     if outcome.cause.kind is CauseKind.NO_NODE and task.node_id and not outcome.deadline.is_missed:
         return True  # another replica lacks a node, which says nothing about the version

@@ -16,6 +16,7 @@ from stackd.engine.slots.dependencies import desired_task_count, has_started, un
 from stackd.engine.slots.group_turns import find_group_wait, peers_awaiting
 from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
 from stackd.engine.slots.job_runs import runs_of
+from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.readiness import healthy_at
 from stackd.engine.slots.restart_order import restarting_dependencies
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
@@ -67,6 +68,8 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         return []  # its runs wait, not its versions
     if is_finishing(service):
         return list(_running_jobs(view, [service]))  # its dependencies hold up its tasks afterwards
+    if wait := find_port_wait(view, service):
+        return [UpdateBlocker(service, wait)]
     if service.next is not None:
         users = migrations_using(view, service, service.next.spec_version)
         peers = peers_awaiting(view, service)

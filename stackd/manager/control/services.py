@@ -159,7 +159,7 @@ class ServiceHandlers:
     @handles(control.UPDATE)
     async def update(self, request: control.UpdateRequest, caller: Caller) -> ServiceView:
         """Update a service. Raises Refused("service.stale") on a concurrent change."""
-        service = version_to_edit(find_service(self._view, request.name))
+        service = version_to_edit(self._view, find_service(self._view, request.name))
         row = self._view.specs.get(service.spec)
         if row is None:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")

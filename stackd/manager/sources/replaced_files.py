@@ -19,6 +19,7 @@ import msgspec
 from stackd.base.errors import Problem, StackdError
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, ForceUpdate
+from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
@@ -90,7 +91,8 @@ class ReplacedFiles:
         """Return False if the new file has already failed an update, or if changes to the stack have to wait."""
         view = self._writer.view
         rollout, source, stack = view.rollouts.get(service.id), view.sources.get(self._source), view.stacks.get(service.stack)
-        if stack is None or service.next is not None or (rollout and rollout.started_at >= self._files[path].replaced_at):
+        is_queued = service.next is not None and not find_port_wait(view, service)  # the new file may open that port
+        if stack is None or is_queued or (rollout and rollout.started_at >= self._files[path].replaced_at):
             return False
         if snapshot.problems or (source and (source.suspension or source.hold or source.needs_approval)):
             return False

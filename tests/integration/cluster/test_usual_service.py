@@ -83,6 +83,15 @@ class Site:
         failure = ROLLED_BACK if self._has_line and "volumes" not in web else FAILED
         return run(self._cluster, "apply", "-f", file, "--yes", code=0 if kind == "good" else failure)
 
+    def move_route(self, port, code):
+        """Apply the last release with another port in its route, check the exit code, and return the output."""
+        file = self._cluster[0].home / f"{self.name}.yaml"
+        stack = json.loads(file.read_text())
+        stack["services"]["web"]["x-stackd"]["route"]["port"] = port
+        stack["services"]["web"]["x-stackd"]["update"] = {"progress_deadline": "3s"}
+        file.write_text(json.dumps(stack))
+        return run(self._cluster, "apply", "-f", file, "--yes", code=code)
+
     def install(self):
         self.release()
         self.until_served()
@@ -176,6 +185,8 @@ def test_a_good_release_loses_no_request_and_an_unreachable_one_fails():
         site.install()
         with site.losing_no_request():
             site.release()
+            assert "until it listens on 0.0.0.0:800;" in site.move_route(800, FAILED)
+            site.move_route(site.port, 0)
         assert site.request("/")[1] == "release 2"
         site.release("unreachable", deadline="7s")
         cluster.eventually(lambda: site.cause_of("unreachable") in cluster[0].cli("why", site.name).out, "the cause is shown")

@@ -202,6 +202,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
             dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
         if reported.lacks_image != before.lacks_image:
             dirty.mark_slot(task.service_id, slot_key(task))
+        if reported.listeners != before.listeners and (service := draft.services.get(task.service_id)) and service.next:
+            dirty.mark_waiting([service.id])  # its queued version may wait for a port
         return _refresh(draft, before, _with_oom_kills(draft, task, before, reported))
     if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False

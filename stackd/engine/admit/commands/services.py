@@ -18,6 +18,7 @@ from stackd.engine.orchestrate.triggered_jobs import is_mid_run
 from stackd.engine.outcome.holds import keep_hold
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.job_attempts import is_protected, running_attempts
+from stackd.engine.slots.port_waits import find_port_wait, would_break_route
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
@@ -170,11 +171,11 @@ def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None
     dirty.mark([service.id])
 
 
-def version_to_edit(service: Service) -> Service:
-    """Return the version of a service that a manual change starts from. For a triggered job, that includes the changes that
-    wait for the end of its run.
+def version_to_edit(view: View, service: Service) -> Service:
+    """Return the version of a service that a manual change starts from. That includes the changes that wait for a port,
+    or for the end of a triggered job's run.
     """
-    return service.submitted if service.is_triggered else service
+    return service.submitted if service.is_triggered or find_port_wait(view, service) else service
 
 
 def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
@@ -184,7 +185,7 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
         raise Refusal("service.scale.global", f"cannot scale {service.name}: a global service runs one task on every node")
     if not 0 <= given.replicas <= REPLICAS_MAX:
         raise Refusal("service.scale.range", f"replicas must be between 0 and {REPLICAS_MAX}, not {given.replicas}")
-    if given.replicas == version_to_edit(service).settings.replicas:
+    if given.replicas == (service.submitted if service.is_triggered else service).settings.replicas:
         return Applied(changed=False, version=service.version)
     settings = msgspec.structs.replace(service.settings, replicas=given.replicas)
     if (version := service.next) is not None:
@@ -220,13 +221,18 @@ def set_spec(draft: Draft, dirty: Dirty, given: SetSpec) -> Applied:
         raise Refusal(
             "service.mode", f"cannot change the mode of service {service.name}", "remove the service and deploy it again"
         )
-    edited = version_to_edit(service)
+    edited = version_to_edit(draft, service)
     if given.spec == edited.spec and given.settings == edited.settings:
         return Applied(changed=False, version=service.version)
     service = msgspec.structs.replace(service, next=None)  # this change supersedes the pending version
     rights = HostAccessChecker(draft, given.principal, given.role)
     allowed = rights.grant(service.stack, service.name, existing_spec(draft, given.spec), service)
     rights.check()
+    version = NextVersion(
+        spec=given.spec, settings=given.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed
+    )
+    if would_break_route(draft, service, version):
+        return _set_pending_version(draft, dirty, service, version, given.principal)
     return _submit(draft, dirty, service, given.spec, given.settings, given.principal, allowed=allowed)
 
 
@@ -247,6 +253,18 @@ def _submit(
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])
     return Applied(changed=True, version=changed.version)
+
+
+def _set_pending_version(draft: Draft, dirty: Dirty, service: Service, version: NextVersion, principal: Principal) -> Applied:
+    """Queue a manual change that has to wait."""
+    override = _is_owned(draft, service) or service.override
+    keep_hold(draft, service.stack)
+    queued = msgspec.structs.replace(service, next=version, override=override, version=draft.next_version)
+    draft.put(queued)
+    dirty.mark([service.id])
+    message = _describe_change(draft, service, queued.submitted)
+    draft.event("service.changed", service.name, message, stack=service.stack, principal=principal)
+    return Applied(changed=True, version=queued.version)
 
 
 def _is_owned(view: View, service: Service) -> bool:

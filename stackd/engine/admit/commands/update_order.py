@@ -11,20 +11,24 @@ from stackd.engine.admit.commands.services import change_service
 from stackd.engine.orchestrate.triggered_jobs import is_mid_run
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.job_attempts import migrations_using, next_review, running_attempts
+from stackd.engine.slots.port_waits import find_port_wait, would_break_route
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.groups import peers_of
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
 from stackd.engine.state.values import SYSTEM, NextVersion
+from stackd.engine.update.versions import has_worked
 
 
 def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
-    """Return True if a new version of a service may have to wait for its dependencies or its group.
+    """Return True if a new version of a service may have to wait for its dependencies, its group or a listener.
 
-    A change that replaces no tasks never waits. Jobs and services without tasks take the new version at once, because they wait
-    before starting tasks anyway (`slots.dependencies`).
+    A change that replaces no tasks waits only for a listener. Jobs and services without tasks take the new version at once,
+    because they wait before starting tasks anyway (`slots.dependencies`).
     """
+    if would_break_route(draft, service, version):
+        return True
     if version.spec == service.spec or service.frozen or service.settings.mode in JOB_MODES or draft.level < UPDATE_ORDER_LEVEL:
         return False
     # This deployment may add the peers later. A group with the service's own name, as `defaults` gives, usually has none.
@@ -59,6 +63,8 @@ def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Servi
     if before is None or before.next != version:
         why = update_blockers(draft, service)[0].why
         draft.event("service.waits", service.name, why, stack=service.stack, revision=service.revision)
+        if find_port_wait(draft, service):  # the outcome, which shows that the spec has worked, is the queued version's now
+            draft.put(service := msgspec.structs.replace(service, has_worked=has_worked(draft, service)))
     return service
 
 
