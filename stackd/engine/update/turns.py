@@ -25,8 +25,10 @@ from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
 from stackd.engine.update.rule import Allowance, is_missing
 from stackd.spec.stack import UpdateOrder
 
-LOOKAHEAD_MAX = 4
-"""Most tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little."""
+LOOKAHEAD, LOOKAHEAD_MAX = 4, 8
+"""Tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little. A larger
+batch gets up to the maximum once a new task has started.
+"""
 
 
 class Turns:
@@ -51,8 +53,10 @@ class Turns:
         if unaccepted := [task for task in down if draft.status_of(task.id).state <= TaskState.ASSIGNED]:
             self._preempt_prepared([task for task in unaccepted if not task.node_id], waiting)
             return  # further tasks could take the ports or memory that these need
-        has_passed_check = any(one.new and is_ready(draft, one.new) and is_checked(draft, one.new) for one in replicas)
-        ahead = LOOKAHEAD_MAX if has_passed_check else min(self._config.parallelism, LOOKAHEAD_MAX)
+        started = [one.new for one in replicas if one.new and draft.status_of(one.new.id).started_at]
+        ahead = min(self._config.parallelism, LOOKAHEAD_MAX if started else LOOKAHEAD)
+        if any(is_ready(draft, task) and is_checked(draft, task) for task in started):
+            ahead = max(ahead, LOOKAHEAD)
         wanted = max(self._allowance.turns, 0) + ahead - sum(one.prepared is not None for one in waiting)
         for one in draft.budgeted(self._service.id, [one for one in waiting if not one.new and one.is_up][: max(wanted, 0)]):
             self._prepare(one)

@@ -10,6 +10,7 @@ from itertools import islice
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots import readiness
+from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
@@ -66,11 +67,11 @@ def _advance(slots: SlotSet, rollout: Rollout, replicas: list[Replica]) -> None:
     is_proven = readiness.has_proof(draft, rollout)
     if not is_proven and (is_proven := _finds_proof(slots, rollout, replicas)):
         rollout = put_rollout(draft, rollout, proven_at=draft.now)
-    rollout, switched_at = _end_turns(slots, rollout, replicas, is_proven=is_proven)
+    rollout, watched_from = _end_turns(slots, rollout, replicas, is_proven=is_proven)
     phases = {one.phase for one in replicas}
     runs_nowhere = Phase.UNPLACED in phases and not any(one.new and is_running(draft, one.new) for one in replicas)
     if phases <= {Phase.UPDATED, Phase.ENDED, Phase.UNPLACED} and not runs_nowhere:
-        _finish(slots, rollout, replicas, switched_at)
+        _finish(slots, rollout, replicas, watched_from)
         return
     if rollout.monitor_until:
         rollout = put_rollout(draft, rollout, monitor_until=Instant(0), progress_at=draft.now)
@@ -131,7 +132,8 @@ def _finds_proof(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) 
 def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_proven: bool) -> tuple[Rollout, Instant]:
     """End the turns whose new task takes over, has completed or has failed, and bring `replicas` up to date.
 
-    Also return the time of the last switch. The wait for the proof counts toward the `delay` and the final monitor period.
+    Also return the start of the final monitor period: the last switch or, if a health check shows it, the time from which that
+    task has served. The wait for the proof counts toward that period and the `delay`.
     """
     draft, service = slots.draft, slots.service
     delay, pause = update_config_of(service, rollout).delay_ns, readiness.early_failure_end(draft, service, draft.now)
@@ -140,10 +142,11 @@ def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_
         for task in [task for task in one.slot.tasks if task.replaces and not is_move_replacement(task)]:
             has_failed = task.id in rollout.failed and not (is_live(task) and one.old)
             has_completed = task.desired is not TaskState.REMOVE and draft.status_of(task.id).state is TaskState.COMPLETE
-            at, earliest = draft.now, pause
+            at, watched_from, earliest = draft.now, draft.now, pause
             if task is one.new and may_take_over(slots, one, is_proven=is_proven):
                 at = readiness.takes_over_at(draft, service, one.slot, task) if one.old else readiness.ready_at(draft, task)
                 at = max(at, rollout.progress_at)
+                watched_from = readiness.ready_at(draft, task) if is_checked(draft, task) and not task.failures else at
                 # After a change of node, the pause lets the old task free its place for the next new one.
                 earliest = pause if any(old.node_id != task.node_id for old in one.old) else at
                 for old in one.old:
@@ -153,7 +156,7 @@ def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_
             slots.change(task, replaces="", order=None)
             replicas[index] = read_replica(slots, one.slot)
             if task.rollout == rollout.generation and (task.id in rollout.failed or one.slot.key not in rollout.failed_slots):
-                switches.append(at)
+                switches.append(max(watched_from, rollout.progress_at))
                 turns.append(max(after(at, delay), earliest))
     if switches:
         delays = tuple(at for at in turns if at > draft.now)
@@ -161,12 +164,12 @@ def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_
     return rollout, max(switches, default=draft.now)
 
 
-def _finish(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], switched_at: Instant) -> None:
-    """Watch an update that has no turns left for one monitor period after its last switch, and then complete it."""
+def _finish(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], watched_from: Instant) -> None:
+    """Watch an update that has no turns left for one monitor period, and then complete it."""
     draft, service = slots.draft, slots.service
     for task in [one.new for one in replicas if one.new and one.new.replaces]:  # these have no node
         slots.change(task, replaces="", order=None)
-    until = rollout.monitor_until or readiness.monitor_end(draft, service, switched_at)
+    until = rollout.monitor_until or readiness.monitor_end(draft, service, watched_from)
     rollout = put_rollout(draft, rollout, monitor_until=until, done=max(rollout.done, rollout.total))
     draft.wake(until, service.id)
     if until <= draft.now:

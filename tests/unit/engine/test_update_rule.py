@@ -81,6 +81,25 @@ def test_second_crash_after_the_monitor_period_fails_the_update(seconds):
     assert (site.untouched, site.progress) == (2, RolloutState.ROLLBACK_COMPLETED)
 
 
+@pytest.mark.parametrize("replicas", [1, 3])
+@pytest.mark.parametrize(("check", "seconds"), [(CHECK, 2), (None, 4)])
+def test_last_task_is_watched_from_its_passed_check_or_else_from_its_takeover(replicas, check, seconds):
+    site = Site(replicas, order=UpdateOrder.START_FIRST, monitor_ns=2 * SECOND, container={"healthcheck": check})
+    site.release("v2")
+    site.until(lambda: site.progress is RolloutState.COMPLETED)
+    assert site.now - max(site.view.status_of(task.id).running_at for task in site.live()) == seconds * SECOND
+
+
+@pytest.mark.parametrize(("parallelism", "ahead"), [(5, 5), (9, 8)])
+def test_larger_batch_is_prepared_ahead_once_a_new_task_has_started(parallelism, ahead):
+    site = Site(2 * parallelism, order=UpdateOrder.START_FIRST, parallelism=parallelism)
+    site.release("hung")
+    assert sum(bool(task.rollout) for task in site.live()) == parallelism + 4
+    site.wait(9)
+    assert sum(task.desired is TaskState.READY for task in site.live()) == ahead
+    assert site.untouched == 2 * parallelism
+
+
 def test_crash_without_a_restart_fails_the_update_at_any_time():
     site = Site(delay_ns=25 * SECOND)
     site.release("crash-7", restart=once())
