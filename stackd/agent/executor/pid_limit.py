@@ -9,32 +9,42 @@ from pathlib import Path
 from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.engine.state.values import NodeCondition
 
-TASK_PERCENT = 15
-"""The share of a task that sets no limit. It is what systemd gives a service."""
+TASK_THREADS_PERCENT = 25
+"""The share of `threads-max` for a task that sets no limit: about 2,000 for each GiB of the host. Many more of even the
+smallest processes would fill the memory, and the kernel would then kill the larger ones of other tasks.
+"""
+
+TASK_PIDS_PERCENT = 70
+"""Its share of `pid_max`, which may be as low as 32,768 on a host of any size."""
 
 TASK_MIN = 1024
 
 WORKLOAD_PERCENT = 80
 """The share of all tasks together."""
 
-_KERNEL_LIMITS = (Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max"))
+_PID_MAX, _THREADS_MAX = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
 _HIGHEST = 1 << 22
 
 
 def default_process_limit(running: int = 0) -> int:
     """Return the limit of a task that sets none. One that already has `running` threads keeps room to double them."""
-    return max(_lowest(*_KERNEL_LIMITS) * TASK_PERCENT // 100, TASK_MIN, 2 * running)
+    share = min(_lowest(_THREADS_MAX) * TASK_THREADS_PERCENT, _lowest(_PID_MAX) * TASK_PIDS_PERCENT) // 100
+    return max(share, TASK_MIN, 2 * running)
+
+
+def host_process_limit() -> int:
+    return _lowest(_PID_MAX, _THREADS_MAX)
 
 
 def workload_process_limit(cgroup: Path) -> int:
     """Return the limit for all tasks together, if they share `cgroup` with the daemon."""
-    return _lowest(*_KERNEL_LIMITS, cgroup / "pids.max") * WORKLOAD_PERCENT // 100
+    return min(host_process_limit(), _lowest(cgroup / "pids.max")) * WORKLOAD_PERCENT // 100
 
 
 def workload_rlimit() -> tuple[int, int, int]:
     """Return RLIMIT_NPROC with its soft and hard value for tasks that run as the daemon's user, and so share its allowance."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NPROC)
-    allowed = min(_lowest(*_KERNEL_LIMITS), _HIGHEST if soft == resource.RLIM_INFINITY else soft)
+    allowed = min(host_process_limit(), _HIGHEST if soft == resource.RLIM_INFINITY else soft)
     return resource.RLIMIT_NPROC, allowed * WORKLOAD_PERCENT // 100, hard
 
 

@@ -10,15 +10,14 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 import signal
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from stackd.agent.executor.memory_reserve import reserve_memory
 from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
-from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.agent.executor.process.device_rules import DeviceRule, restrict_v1, restrict_v2
 from stackd.spec.stack import Resources
 
@@ -27,11 +26,6 @@ _PROC_SELF_CGROUP = Path("/proc/self/cgroup")
 _PERIOD_US = 100_000
 _SMALLEST_QUOTA_US = 1_000
 """The kernel's lower bound for a CPU quota."""
-
-RESERVED_BYTES = 224 << 20
-"""Memory that tasks leave to the kernel and to the code of the host's programs. Without it, the kernel evicts and rereads that
-code for minutes before it kills a task.
-"""
 
 _MAX_MOVE_ATTEMPTS = 10
 """Maximum number of attempts to move all processes out of a cgroup. They may fork during an attempt."""
@@ -135,22 +129,6 @@ def _limit_processes(group: Path, limit: int) -> None:
     _write(group.parent / "pids.max", workload_process_limit(group.parent.parent))
 
 
-def workload_memory(total: int, used: int, used_by_tasks: int) -> int:
-    """Return the memory for all tasks, given the anonymous memory in use. They always get half of the host's."""
-    return max(total - (used - used_by_tasks) - RESERVED_BYTES, total // 2)
-
-
-def _reserve_memory(limit: Path, anonymous: str) -> None:
-    """Set the `limit` file of the tasks' parent cgroup. `anonymous` is the key of their anonymous memory in its statistics."""
-    text = read_kernel_file("/proc/meminfo") + read_kernel_file(limit.with_name("memory.stat"))
-    sizes = {key: int(value) for key, value in re.findall(r"(?m)^(\w+):? +(\d+)", text)}
-    if {"MemTotal", "AnonPages", anonymous} <= sizes.keys():  # otherwise there is no task, or no memory controller
-        allowed = workload_memory(sizes["MemTotal"] << 10, sizes["AnonPages"] << 10, sizes[anonymous])
-        usage = (read_kernel_file(limit.with_name(name)) for name in ("memory.current", "memory.usage_in_bytes"))
-        with contextlib.suppress(OSError):  # the usage has just grown, and the next call tries again
-            _write(limit, max(allowed, int("".join(usage) or 0)))  # a limit below the usage would itself kill, and block
-
-
 def _quota_us(nano_cpus: int) -> int:
     return max(_SMALLEST_QUOTA_US, nano_cpus * _PERIOD_US // 1_000_000_000)
 
@@ -190,7 +168,7 @@ class CgroupV1Driver:
         return TaskCgroup(tuple(joins), self.oom_counter(name))
 
     def reserve_memory(self) -> None:
-        _reserve_memory(self._root / "memory" / self._parent / "memory.limit_in_bytes", "total_rss")
+        reserve_memory(self._root / "memory" / self._parent / "memory.limit_in_bytes")
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         if "devices" not in self._controllers:
@@ -265,7 +243,7 @@ class CgroupV2Driver:
         return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name))
 
     def reserve_memory(self) -> None:
-        _reserve_memory(self._parent / "memory.max", "anon")
+        reserve_memory(self._parent / "memory.max")
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         group = self._parent / name

@@ -5,6 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
+from stackd.agent.executor import pid_limit
 from stackd.agent.executor.pid_limit import check_process_limit
 
 _AT_THE_LIMIT = """
@@ -24,3 +27,14 @@ def test_process_limit_probe_reports_nothing_on_a_healthy_host() -> None:
 def test_process_limit_probe_detects_an_exhausted_rlimit_nproc() -> None:
     done = subprocess.run([sys.executable, "-c", _AT_THE_LIMIT], capture_output=True, text=True, check=True)
     assert done.stdout == "no more processes can be created on this node\n"
+
+
+@pytest.mark.parametrize(
+    ("pid_max", "threads_max", "running", "limit"),
+    [(4_194_304, 8000, 0, 2000), (32_768, 512_000, 0, 22_937), (32_768, 3000, 0, 1024), (32_768, 8000, 1500, 3000)],
+)
+def test_default_process_limit_follows_the_size_of_the_host(tmp_path, monkeypatch, pid_max, threads_max, running, limit):
+    for name, value in {"_PID_MAX": pid_max, "_THREADS_MAX": threads_max}.items():
+        (tmp_path / name).write_text(f"{value}\n")
+        monkeypatch.setattr(pid_limit, name, tmp_path / name)
+    assert pid_limit.default_process_limit(running) == limit

@@ -117,11 +117,6 @@ def test_task_without_limits_leaves_the_daemon_room_to_fork(tree: Tree, groups: 
     assert (all_tasks / "pids.max").read_text() == "800"
 
 
-@pytest.mark.parametrize(("used", "by_tasks", "allowed"), [(150, 0, 650), (650, 500, 650), (900, 10, 512)])
-def test_tasks_get_the_memory_that_the_host_does_not_need_and_at_least_half(used: int, by_tasks: int, allowed: int) -> None:
-    assert cgroups.workload_memory(1024 << 20, used << 20, by_tasks << 20) == allowed << 20
-
-
 def test_tiny_cpu_limit_is_raised_to_the_minimum_cfs_quota(tree: Tree, groups: CgroupDriver) -> None:
     groups.create(TASK, Resources(nano_cpus=1))
     assert tree.content(tree.cpu).split()[0] == "1000"
