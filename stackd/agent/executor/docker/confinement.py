@@ -2,31 +2,53 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_config import Body
+from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
+from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup
 from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo
 from stackd.agent.executor.exit_status import KILLED_CODE
+from stackd.agent.executor.memory_reserve import reserve_memory
 from stackd.agent.executor.monitor.files import oom_kills
 from stackd.agent.executor.oom_watch import OomWatch
-from stackd.agent.executor.pid_limit import default_process_limit
+from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
 from stackd.agent.executor.proc_stats import container_cgroups, read_kernel_file
 from stackd.util import oom_score
 
 log = logging.getLogger(__name__)
 
 
-def with_default_limits(body: Body) -> Body:
-    """Add a process limit and an out-of-memory score to a new container on this host, unless it has its own."""
+def with_default_limits(body: Body, parent: ParentCgroup | None) -> Body:
+    """Add a process limit, an out-of-memory score and a parent to a new container on this host, unless it has its own."""
     config = body["HostConfig"]
-    defaults = {"PidsLimit": default_process_limit(), "OomScoreAdj": oom_score.workload_score()}
+    defaults = {
+        "PidsLimit": default_process_limit(),
+        "OomScoreAdj": oom_score.workload_score(),
+        "CgroupParent": parent.name if parent else "",
+    }
     return {**body, "HostConfig": config | {key: config.get(key) or value for key, value in defaults.items()}}
 
 
+class CgroupLimits:
+    """The limits that stackd writes to Docker's cgroups itself."""
+
+    def __init__(self, engine: DockerEngine) -> None:
+        self._engine = engine
+
+    def refresh(self) -> None:
+        """Write the limits again. The host's own use of memory changes, and systemd resets them whenever it reloads."""
+        if (parent := self._engine.parent_cgroup) is not None:
+            reserve_memory(parent.directory / "memory.max")
+            with contextlib.suppress(OSError):  # the first container creates the cgroup
+                (parent.directory / "pids.max").write_text(str(workload_process_limit(parent.directory.parent)))
+
+
 def confine_running(container: ContainerInfo, *, has_score: bool) -> None:
-    """Apply the same defaults to a running container that has no process limit, as those from before 1.2.
+    """Give the default process limit and score to a running container that has no limit, as those from before 1.2.
 
     This writes to its cgroup, because `docker update` also resets the device rules, which takes a container's GPUs away.
     """

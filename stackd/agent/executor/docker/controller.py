@@ -250,8 +250,10 @@ class DockerController:
         """Start the container and return its inspect data."""
         watched = self._host.watch.track(self._container.id)
         self._creation.is_fresh = False
+        self._host.limits.refresh()  # a predecessor outside the shared cgroup may have just freed its memory
         with translate_errors("agent.docker.start"):
             await self._container.call(self._engine.start, self._container.id)
+        self._host.limits.refresh()  # the cgroup may be new
         return await self._container.refresh(watched)
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:

@@ -21,7 +21,7 @@ from stackd.agent.executor.docker.adoption.foreign_containers import ForeignCont
 from stackd.agent.executor.docker.adoption.records import AdoptionStore
 from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.attached_containers import AttachedContainers
-from stackd.agent.executor.docker.confinement import HostOomKills
+from stackd.agent.executor.docker.confinement import CgroupLimits, HostOomKills
 from stackd.agent.executor.docker.controller import DockerController
 from stackd.agent.executor.docker.engine.client import PING_SECONDS, DockerApiError
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL
@@ -90,6 +90,7 @@ class DockerExecutor:
         self._host = DockerHost(
             engine=self._engine,
             watch=watch,
+            limits=CgroupLimits(self._engine),
             files=ContainerFiles(state_dir / "configs", memory_directory(data_id), lambda: self._engine.root_owner),
             images=DockerImages(self._engine, DockerLogins(data_id), state_dir / "images.json"),
             log_defaults=EngineLogDefaults(self._engine, data_id),
@@ -162,6 +163,7 @@ class DockerExecutor:
         return obstacle.cause if obstacle else ""
 
     async def check_health(self) -> NodeCondition | None:
+        self._host.limits.refresh()
         now = asyncio.get_running_loop().time()
         is_thorough = now >= self._thorough_at
         try:

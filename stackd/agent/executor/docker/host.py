@@ -8,6 +8,7 @@ from pathlib import Path
 
 from stackd.agent.executor.docker.adoption.adoption import Adoption
 from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
+from stackd.agent.executor.docker.confinement import CgroupLimits
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.images import DockerImages
@@ -27,6 +28,7 @@ class DockerHost:
 
     engine: DockerEngine
     watch: ContainerWatch
+    limits: CgroupLimits
     files: ContainerFiles
     images: DockerImages
     log_defaults: EngineLogDefaults

@@ -34,6 +34,7 @@ from stackd.agent.executor.docker.engine.client import (
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
 from stackd.agent.executor.docker.engine.external_stop import HISTORY_EVENTS, EngineHistory
 from stackd.agent.executor.docker.engine.host_network import EngineNetwork, Obstacle
+from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
     ContainerEvent,
@@ -114,9 +115,10 @@ class DockerEngine:
         self._filters = {"type": ["container"], "event": list(WATCHED_ACTIONS)}
         self._client: DockerApiClient | None = None
         self._root = ""
+        """Docker's data root directory, or "" if Docker runs on another host."""
         self.root_owner = 0, 0
         """The host's UID and GID of root in containers, which `userns-remap` changes."""
-        """Docker's data root directory, or "" if Docker runs on another host."""
+        self.parent_cgroup: ParentCgroup | None = None
         self.network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker doesn't share this host's network namespace."""
         self.network_obstacle: Obstacle | None = None
@@ -349,6 +351,7 @@ class DockerEngine:
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
+                self.parent_cgroup = choose_parent_cgroup(info) if self._root else None
                 self.detect_network(client, info, data_dir)
                 self._client = client
                 backoff.reset()
