@@ -100,6 +100,9 @@ class FakeController:
     async def set_forwarding(self, is_open: bool) -> None:
         """Do nothing, because simulated hosts have no ports."""
 
+    def lift_process_limit(self) -> None:
+        """Do nothing, because simulated hosts have no processes."""
+
     async def startup(self) -> None:
         """Return None, because simulated health checks have no output."""
 

@@ -47,6 +47,7 @@ _SECTIONS = {
     "unhealthy": "x-stackd.unhealthy",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
+    "unlimited_pids": "deploy.resources.limits.pids",
     "exposed_ports": "expose",
     "network_of": "network_mode",
     "limits.memory_swap_bytes": "memswap_limit",
@@ -161,6 +162,8 @@ def _format_value(field: str, text: str) -> str:
         return "on"
     if field == "canary.waits":
         return "wait" if text == "true" else "continue"
+    if field == "unlimited_pids":
+        return "-1" if text == "true" else "(unset)"
     number = whole_number(text)
     if number is None:
         return text

@@ -100,6 +100,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         canary=_canary(extension.canary),
         max_crashes=extension.max_crashes or 0,
         unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
+        unlimited_pids=_pids(service) < 0,
         update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
@@ -161,10 +162,10 @@ def _restart(document: RestartDocument) -> RestartPolicy:
 
 def limits_of(service: ServiceDocument) -> Resources:
     """Return the service's resource limits. Service-level keys such as `mem_limit` apply where `deploy` sets no
-    limit. A `pids` of -1 means unlimited.
+    limit. A `pids` of -1 becomes the setting `unlimited_pids`.
     """
     document = service.deploy.resources.limits or AmountsDocument()
-    limits = _amounts(document, max(document.pids or service.pids_limit, 0))
+    limits = _amounts(document, max(_pids(service), 0))
     return replace(
         limits,
         nano_cpus=limits.nano_cpus or service_nano_cpus(service),
@@ -172,6 +173,11 @@ def limits_of(service: ServiceDocument) -> Resources:
         memory_swap_bytes=service.memswap_limit,
         **stored_fields(service, Resources),
     )
+
+
+def _pids(service: ServiceDocument) -> int:
+    limits = service.deploy.resources.limits
+    return (limits.pids if limits else 0) or service.pids_limit
 
 
 def service_nano_cpus(service: ServiceDocument) -> int:

@@ -26,12 +26,18 @@ def guest(lab):
     return lab.manager
 
 
-@pytest.fixture(scope="module", params=["process", "docker"])
+@pytest.fixture(scope="module", params=["process", "docker-systemd", "docker-cgroupfs"])
 def small_server(request, lab, guest):
-    """A single node that serves a routed stack of two services."""
-    if (node := guest.run("cat /var/lib/stackd/node.json", check=False)) and json.loads(node)["executor"] != request.param:
+    """A single node that serves a routed stack of two services, with one executor and one of Docker's cgroup drivers."""
+    executor, _, driver = request.param.partition("-")
+    changes_driver = driver and guest.run("docker info --format '{{.CgroupDriver}}'") != driver
+    node = guest.run("cat /var/lib/stackd/node.json", check=False)
+    if node and (changes_driver or json.loads(node)["executor"] != executor):
         guest.run("systemctl stop stackd; stackd down --yes; rm -rf /var/lib/stackd /etc/default/stackd")
-    lab.start_manager(request.param)
+    if changes_driver:
+        settings = json.dumps({"exec-opts": [f"native.cgroupdriver={driver}"]})
+        guest.run("cat >/etc/docker/daemon.json; systemctl restart docker", stdin=settings.encode())
+    lab.start_manager(executor)
     guest.stackd("node", "update", "--entry", "on", guest.name)
     routed = {"x-stackd": {"executor": "container", "route": "shop.localhost:80"}}
     lab.deploy("shop", {"web": service_on(guest, **routed), "db": service_on(guest, hostname="db")})
@@ -60,6 +66,16 @@ def test_stackd_is_protected_and_its_tasks_are_not(small_server):
         assert small_server.run(f"cat /proc/{pid}/oom_score_adj") == "-900"
     assert in_shop(small_server, "cat /proc/self/oom_score_adj") == "0"
     assert small_server.stackd("exec", "shop_web", "cat", "/proc/self/oom_score_adj") == "0"
+
+
+def test_limits_of_all_tasks_outlast_a_reload_of_systemd(lab, small_server):
+    def assert_limited():
+        limits = small_server.run(f"cd /sys/fs/cgroup$(cut -d: -f3 /proc/{pid}/cgroup)/..; cat memory.max pids.max")
+        assert "max" not in limits
+
+    pid = lab.running_task("shop_db")["pid"]
+    small_server.run("systemctl daemon-reload")
+    eventually(assert_limited)
 
 
 @pytest.mark.parametrize("program", [WORKERS, FORKS, ONE_LARGE_PROCESS], ids=["workers", "forks", "one-large-process"])

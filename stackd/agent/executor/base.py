@@ -171,6 +171,10 @@ class Controller(Protocol):
         """Begin or end the forwarding of new connections on the node's published ports to a running task. Raises TaskFault."""
         ...
 
+    def lift_process_limit(self) -> None:
+        """Exempt a prepared or running task from the default process limit. The limit of all tasks together remains."""
+        ...
+
     def bound_port(self, pid: int, port: int) -> int | None:
         """Return the number that a task's `port` has in the network namespace of its first process, or None if unknown."""
         ...

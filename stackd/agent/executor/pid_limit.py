@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import resource
 import threading
 from pathlib import Path
@@ -34,6 +35,12 @@ def default_process_limit(running: int = 0) -> int:
 
 def host_process_limit() -> int:
     return _lowest(_PID_MAX, _THREADS_MAX)
+
+
+def lift_process_limit(cgroup: Path) -> None:
+    """Remove the limit of a task's cgroup, unless the task has none or has ended."""
+    with contextlib.suppress(OSError):
+        (cgroup / "pids.max").write_text(str(host_process_limit()))  # not "max", which marks a task of an older release
 
 
 def workload_process_limit(cgroup: Path) -> int:

@@ -75,6 +75,11 @@ class TaskOperations:
         elif found is None and state == TaskState.READY:
             self.presence = Presence.LOST
 
+    def follow_process_limit(self) -> None:
+        """Apply `pids: -1`, which replaces no task. Removing it limits only later tasks."""
+        if self._task.assignment.unlimited_pids:
+            self._controller.lift_process_limit()
+
     async def accept(self) -> None:
         self._task.transition(TaskState.ACCEPTED, "accepted")
 
@@ -101,6 +106,7 @@ class TaskOperations:
         if self._task.status.state < TaskState.STARTING:
             await self._hooks.check_volumes()
             self._task.transition(TaskState.STARTING, "starting")
+        self.follow_process_limit()
         try:
             with self._observer.watching_startup():
                 handle = await self._until_ready()
@@ -122,6 +128,7 @@ class TaskOperations:
         return handle
 
     async def watch(self) -> None:
+        self.follow_process_limit()
         if self._task.is_job:
             watching = None if self._task.spec.container.attached else self._observer.watching_job()
         else:

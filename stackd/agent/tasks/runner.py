@@ -127,6 +127,7 @@ class TaskRunner:
         known = msgspec.structs.replace(self.assignment, status=assignment.status)
         if assignment != known:
             self._task.set_assignment(assignment)
+            self._operations.follow_process_limit()
             self.reconsider()
 
     def discard(self) -> None:

@@ -82,6 +82,7 @@ class Assignment(Record):
     max_restart_delay_ns: Duration = Duration(0)
     awaited: AwaitedPorts | None = None
     is_withdrawn: bool = False
+    unlimited_pids: bool = False
 
     @property
     def name(self) -> str:

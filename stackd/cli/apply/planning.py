@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.api.control.service import PLAN, PlanRequest
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
@@ -25,7 +27,8 @@ def request_plan(cluster: Cluster, request: PlanRequest) -> PlanView:
         raise Refused("cluster.upgrading", message, hint="upgrade all managers")
     services = (service for stack in request.stacks for service in stack.services)
     for service in services if plan.known_level < FEATURE_LEVEL and not plan.refused else ():
-        need = max(required_level(service.task), required_level(service.settings))
+        settings = replace(service.settings, unlimited_pids=False)  # an older stackd has no default limit to lift
+        need = max(required_level(service.task), required_level(settings))
         if need.level > plan.known_level:
             message = f"cannot deploy {service.name}: the manager runs an older stackd, which would ignore {need.field}"
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")

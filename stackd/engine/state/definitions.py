@@ -12,7 +12,7 @@ from stackd.base.ids import BlobDigest
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
-from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
+from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
 
 
 def has_definition(view: View, service: Service, wanted: ServiceManifest) -> bool:
@@ -26,6 +26,11 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     if stored is None or deployed is None or stored.spec.container.digest != deployed.spec.container.digest:
         return False
     return is_same_spec(stored.spec, deployed.spec)
+
+
+def is_same_version(stored: ServiceSettings, wanted: ServiceSettings) -> bool:
+    """Return True if the settings differ at most in `unlimited_pids`. An upgrade alone sets that, and must rerun no job."""
+    return stored == msgspec.structs.replace(wanted, unlimited_pids=stored.unlimited_pids)
 
 
 def has_drifted(view: View, stack: StackManifest) -> bool:

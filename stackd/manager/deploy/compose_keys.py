@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.base.levels import field_level
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest
@@ -88,6 +89,8 @@ class _Decider:
         """Return the service to deploy, and those of its Compose keys that stay ignored."""
         if manifest.settings.drain_stop_first and self.level < DRAIN_ORDER_LEVEL:  # it is the default at that level
             manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
+        if manifest.settings.unlimited_pids and self.level < field_level(ServiceSettings, "unlimited_pids"):
+            manifest = replace(manifest, settings=replace(manifest.settings, unlimited_pids=False))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not (service.compose_keys or has_seeds or service.implied_lifecycle):
             return manifest, []

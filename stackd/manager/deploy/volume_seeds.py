@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from stackd.engine.state.definitions import is_same_spec
+from stackd.engine.state.definitions import is_same_spec, is_same_version
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
@@ -32,7 +32,7 @@ def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSe
         for path, volume in sorted(changed.items())
     ]
     kept = replace(task, container=replace(task.container, mounts=mounts))
-    return kept if settings == present.submitted.settings and is_same_spec(row.spec, kept) else task, records
+    return kept if is_same_version(present.submitted.settings, settings) and is_same_spec(row.spec, kept) else task, records
 
 
 def _with_earlier_seed(mount: Mount, before: Mapping[str, Mount]) -> Mount:

@@ -295,6 +295,7 @@ class NodeAssignments:
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,
             max_restart_delay_ns=service.settings.max_restart_delay_ns if service else Duration(0),
+            unlimited_pids=bool(service and service.settings.unlimited_pids and row and not row.spec.limits.pids),
             is_untried=self._is_untried(service, task),
             awaited=self._awaited(service, task),
         )

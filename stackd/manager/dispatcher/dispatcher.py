@@ -221,6 +221,9 @@ class Dispatcher:
                 case Service() if (spec := self._view.specs.get(row.spec)) and persistent_volumes(spec.spec):
                     for task in self._view.tasks_of_service(row.id):  # a new `when_lost` replaces no task
                         self._touch(task.node_id, task.id)
+                case Service() if row.settings.unlimited_pids:
+                    for task in self._view.tasks_of_service(row.id):  # nor does `pids: -1`
+                        self._touch(task.node_id, task.id)
                 case Service() if self._view.ledger.underway.count(row.id):
                     for task in self._view.tasks_of_service(row.id):  # nor does a new port of a route
                         if task.must_serve:

@@ -192,6 +192,8 @@ class ServiceSettings(Record):
     """The crash of a replica at which the service's first deployment has failed. With 0, only its deadline decides."""
     unless_data: Annotated[tuple[UnlessData, ...], since(8)] = ()
     """The settings that don't apply if nodes keep an anonymous volume for the service, such as its image's VOLUME."""
+    unlimited_pids: Annotated[bool, since(8)] = False
+    """`pids: -1` exempts tasks from the default process limit. Their spec has 0 for it, as in releases without that limit."""
 
 
 class KeyEffect(enum.StrEnum):

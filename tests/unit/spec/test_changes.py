@@ -38,6 +38,7 @@ def test_spec_field_maps_to_its_stack_file_key(field: str, key: str) -> None:
     ("field", "before", "after", "words"),
     [
         ("container.image", "nginx:1.25", "nginx:1.26", ("nginx:1.25", "nginx:1.26")),
+        ("unlimited_pids", "false", "true", ("(unset)", "-1")),
         ("replicas", "3", "4", ("3", "4")),
         ("update.delay_ns", "10000000000", "0", ("10s", "0.0s")),
         ("limits.nano_cpus", "500000000", "0", ("0.5", "0")),

@@ -15,18 +15,23 @@ from stackd.agent.executor.exit_status import KILLED_CODE
 from stackd.agent.executor.memory_reserve import reserve_memory
 from stackd.agent.executor.monitor.files import oom_kills
 from stackd.agent.executor.oom_watch import OomWatch
-from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
+from stackd.agent.executor.pid_limit import (
+    default_process_limit,
+    host_process_limit,
+    lift_process_limit,
+    workload_process_limit,
+)
 from stackd.agent.executor.proc_stats import container_cgroups, read_kernel_file
 from stackd.util import oom_score
 
 log = logging.getLogger(__name__)
 
 
-def with_default_limits(body: Body, parent: ParentCgroup | None) -> Body:
+def with_default_limits(body: Body, parent: ParentCgroup | None, *, unlimited_pids: bool = False) -> Body:
     """Add a process limit, an out-of-memory score and a parent to a new container on this host, unless it has its own."""
     config = body["HostConfig"]
     defaults = {
-        "PidsLimit": default_process_limit(),
+        "PidsLimit": host_process_limit() if unlimited_pids else default_process_limit(),  # -1 would mean systemd's default
         "OomScoreAdj": oom_score.workload_score(),
         "CgroupParent": parent.name if parent else "",
     }
@@ -36,15 +41,29 @@ def with_default_limits(body: Body, parent: ParentCgroup | None) -> Body:
 class CgroupLimits:
     """The limits that stackd writes to Docker's cgroups itself."""
 
-    def __init__(self, engine: DockerEngine) -> None:
+    def __init__(self, engine: DockerEngine, watch: ContainerWatch) -> None:
         self._engine = engine
+        self._watch = watch
+        self._unlimited: set[str] = set()
+
+    def lift(self, container_id: str) -> None:
+        """Keep a container free of the process limit that it may have been created with."""
+        self._unlimited.add(container_id)
 
     def refresh(self) -> None:
-        """Write the limits again. The host's own use of memory changes, and systemd resets them whenever it reloads."""
+        """Set the limits of all containers together."""
         if (parent := self._engine.parent_cgroup) is not None:
             reserve_memory(parent.directory / "memory.max")
             with contextlib.suppress(OSError):  # the first container creates the cgroup
                 (parent.directory / "pids.max").write_text(str(workload_process_limit(parent.directory.parent)))
+
+    def maintain(self) -> None:
+        """Write all limits again. The host's own use of memory changes, and systemd resets them whenever it reloads."""
+        self.refresh()
+        self._unlimited &= self._watch.containers.keys()
+        for container_id in self._unlimited:
+            if group := _pids_cgroup(container_id, self._watch.containers[container_id].pid):
+                lift_process_limit(Path(group))
 
 
 def confine_running(container: ContainerInfo, *, has_score: bool) -> None:
@@ -52,8 +71,7 @@ def confine_running(container: ContainerInfo, *, has_score: bool) -> None:
 
     This writes to its cgroup, because `docker update` also resets the device rules, which takes a container's GPUs away.
     """
-    cgroups = _cgroups(container.id, container.pid)
-    group = cgroups.get("pids") or cgroups.get("")
+    group = _pids_cgroup(container.id, container.pid)
     if not group or read_kernel_file(f"{group}/pids.max").strip() != "max":
         return
     try:
@@ -91,6 +109,11 @@ class HostOomKills:
             if not watched.ended and (group := _cgroups(watched.container_id, watched.pid).get("memory")):
                 watched.host_oom_kills = max(watched.host_oom_kills, oom_kills(f"{group}/memory.oom_control"))
                 watched.notify()
+
+
+def _pids_cgroup(container_id: str, pid: int) -> str | None:
+    cgroups = _cgroups(container_id, pid)
+    return cgroups.get("pids") or cgroups.get("")
 
 
 def _cgroups(container_id: str, pid: int) -> dict[str, str]:

@@ -196,6 +196,9 @@ class DockerController:
         elif (container := await self._container.find()) is not None and container.running:
             await self._host.ports.open(self._context.id, container)
 
+    def lift_process_limit(self) -> None:
+        self._host.limits.lift(self._container.id)
+
     def bound_port(self, pid: int, port: int) -> int | None:
         return port if self._is_visible(pid) else None
 

@@ -72,7 +72,7 @@ class ContainerCreation:
         joined = await (self._owner_network() if context.spec.network_of else self._host.networks.join(context))
         body = create_body(context, self._host.data_id, files, joined)
         if self._engine.data_root:  # the engine runs on this host
-            body = with_default_limits(body, self._engine.parent_cgroup)
+            body = with_default_limits(body, self._engine.parent_cgroup, unlimited_pids=context.assignment.unlimited_pids)
         if engine_network is not None and context.spec.ports:
             body = with_shared_ports(
                 body,

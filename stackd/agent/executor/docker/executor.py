@@ -90,7 +90,7 @@ class DockerExecutor:
         self._host = DockerHost(
             engine=self._engine,
             watch=watch,
-            limits=CgroupLimits(self._engine),
+            limits=CgroupLimits(self._engine, watch),
             files=ContainerFiles(state_dir / "configs", memory_directory(data_id), lambda: self._engine.root_owner),
             images=DockerImages(self._engine, DockerLogins(data_id), state_dir / "images.json"),
             log_defaults=EngineLogDefaults(self._engine, data_id),
@@ -163,7 +163,7 @@ class DockerExecutor:
         return obstacle.cause if obstacle else ""
 
     async def check_health(self) -> NodeCondition | None:
-        self._host.limits.refresh()
+        self._host.limits.maintain()
         now = asyncio.get_running_loop().time()
         is_thorough = now >= self._thorough_at
         try:

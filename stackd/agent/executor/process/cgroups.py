@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Protocol
 
 from stackd.agent.executor.memory_reserve import reserve_memory
-from stackd.agent.executor.pid_limit import default_process_limit, workload_process_limit
+from stackd.agent.executor.pid_limit import default_process_limit, lift_process_limit, workload_process_limit
 from stackd.agent.executor.process.device_rules import DeviceRule, restrict_v1, restrict_v2
 from stackd.spec.stack import Resources
 
@@ -60,6 +60,10 @@ class CgroupDriver(Protocol):
 
     def reserve_memory(self) -> None:
         """Limit all tasks together to the memory that the rest of the host doesn't need now."""
+        ...
+
+    def lift_process_limit(self, name: str) -> None:
+        """Remove the process limit of a cgroup, if it has one."""
         ...
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
@@ -170,6 +174,9 @@ class CgroupV1Driver:
     def reserve_memory(self) -> None:
         reserve_memory(self._root / "memory" / self._parent / "memory.limit_in_bytes")
 
+    def lift_process_limit(self, name: str) -> None:
+        lift_process_limit(self._root / "pids" / self._parent / name)
+
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         if "devices" not in self._controllers:
             raise OSError(errno.ENOENT, "the devices controller is not writable")
@@ -244,6 +251,9 @@ class CgroupV2Driver:
 
     def reserve_memory(self) -> None:
         reserve_memory(self._parent / "memory.max")
+
+    def lift_process_limit(self, name: str) -> None:
+        lift_process_limit(self._parent / name)
 
     def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
         group = self._parent / name

@@ -201,6 +201,9 @@ class ProcessController:
         for change in (self._host.open_ports, self._host.announce) if is_open else (self._host.close_ports,):
             await in_thread(partial(change, self._context.id))
 
+    def lift_process_limit(self) -> None:
+        self._host.lift_process_limit(self._context.id)
+
     def bound_port(self, pid: int, port: int) -> int | None:
         is_assigned = self._is_published and not self._has_own_network
         is_declared = any(one.target == port for one in self._context.spec.ports)

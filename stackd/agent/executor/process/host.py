@@ -383,6 +383,10 @@ class ProcessHost:
             log.warning("a task runs without a cgroup of its own: task=%s reason=%s", task_id, error)
             return TaskCgroup(())
 
+    def lift_process_limit(self, task_id: TaskId) -> None:
+        if self._groups is not None:
+            self._groups.lift_process_limit(task_id)
+
     def has_cgroup(self, task_id: TaskId) -> bool:
         """Return True if the task has a memory cgroup."""
         return self._groups is not None and os.path.exists(self._groups.oom_counter(task_id))

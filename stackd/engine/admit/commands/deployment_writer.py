@@ -27,6 +27,7 @@ from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.phases import FETCH
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
+from stackd.engine.state.definitions import is_same_version
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -312,10 +313,11 @@ class DeploymentWriter:
         spec and settings. Return None if the service needs an update.
         """
         version = service.next
-        if version is not None and (spec, settings) == (version.spec, version.settings):
-            return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
-        if (spec, settings) == (service.spec, service.settings):
-            return msgspec.structs.replace(service, override=False, allowed=allowed, next=None)
+        if version is not None and spec == version.spec and is_same_version(version.settings, settings):
+            version = msgspec.structs.replace(version, settings=settings, allowed=allowed)
+            return msgspec.structs.replace(service, override=False, next=version)
+        if spec == service.spec and is_same_version(service.settings, settings):
+            return msgspec.structs.replace(service, override=False, settings=settings, allowed=allowed, next=None)
         return None
 
     def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...], *, skips_run: bool = False) -> Service:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.service import APPLY, ApplyRequest
+from stackd.api.control.service import APPLY, PLAN, ApplyRequest, PlanRequest
 from stackd.base.errors import Forbidden, Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
@@ -129,5 +129,25 @@ def test_fixed_address_is_reserved_and_passes_to_the_next_task_in_an_update():
             (current,) = (one for one in manager.tasks() if one.spec == manager.service().spec)
             assert current.attachments[0].v4 == "10.9.0.2/24"
         assert "10.9.0.4" in repr(manager.view.endpoints[manager.service().id])
+
+    play(story)
+
+
+@pytest.mark.parametrize("key", ["pids_limit: -1", "deploy: {resources: {limits: {pids: -1}}}"])
+def test_unlimited_pids_deploys_beside_older_managers_and_later_applies_without_a_new_version_or_run(key):
+    job = "\n  migrate: {image: nginx, deploy: {mode: replicated-job}, x-stackd: {run: each-deploy}}\nvolumes: {}"
+    stacks = {"stacks": (shop(key, job).spec,), "files": ("shop.yaml",)}
+
+    async def story(manager):
+        await manager.submit(RaiseLevel(level=7))
+        await manager.calls.call(APPLY, ApplyRequest(**stacks), ANN)
+        web, migrate = manager.service(), manager.service("shop_migrate")
+        assert not web.settings.unlimited_pids
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        plan = await manager.calls.call(PLAN, PlanRequest(**stacks), ANN)
+        assert [change.field for one in plan.services for change in one.changes] == ["unlimited_pids"]
+        await apply(manager, key, job)
+        assert manager.service() == replace(web, settings=replace(web.settings, unlimited_pids=True))
+        assert manager.service("shop_migrate") == migrate
 
     play(story)
