@@ -50,6 +50,7 @@ from stackd.engine.slots import reaper
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
+from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.readiness import schedule_stability_check
 from stackd.engine.slots.restart_order import is_restart_due, restarting_dependencies
 from stackd.engine.slots.silent_peers import review_release_waits
@@ -263,6 +264,8 @@ def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
 def _may_have_tasks(slots: SlotSet, dirty: Dirty, service: Service) -> bool:
     """Return False if a service has no tasks and must wait for its dependencies, and mark it as waiting then."""
     if not has_started(slots.draft, service):
+        if find_port_wait(slots.draft, service):  # only a task can end that wait
+            service = msgspec.structs.replace(service, next=None)
         if waits_for_dependencies(slots.draft, service) or is_update_blocked(slots.draft, service):
             dirty.waiting.add(service.id)
             return False

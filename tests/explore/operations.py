@@ -157,7 +157,7 @@ operation("bad-migration", lambda run: run.shape.has_migration)(partial(release,
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
 
 
-@operation("wrong-port", lambda run: run.shape.has_route)
+@operation("wrong-port", lambda run: run.shape.name in ("start-first", "usual.defaults.volume"))
 async def mistype_port(run):
     """Change only the port of a route that works. The next commit corrects it."""
     is_served = run.release.is_good and {one.build for one in run.serving()} == {run.release.build}

@@ -18,6 +18,7 @@ SCENARIOS = {
     "start-first new-port +rollback": "each task gets requests on the port of its own version",
     "start-first kill-task +unpullable": "a replica that was restarting doesn't stay on a failed release",
     "usual.defaults.volume.docker kill-task +unplaceable": "a restart goes on although the release has no node",
+    "usual.defaults.volume wrong-port stop": "a service whose change waits for a port starts again, on the port that worked",
     "stop-first sick +kill-task": "a crash during a bad release costs no second replica",
     "one-per-node sick +drain-each": "a replica whose node returns doesn't stay on a failed release",
     "pipeline scale-up +late-image": "a sync doesn't report that the next commit waits for its image",

@@ -262,7 +262,7 @@ def _lowest(before: View, result: Forecast, service: Service) -> int:
 
 def _blocked(result: Forecast, service: Service) -> str:
     """Return the reason why the service has not converged at the end of the simulated rollout, or ""."""
-    _, converged, message = service_health(result.view, service)
+    _, converged, message = service_health(result.view, result.view.services.get(service.id) or service)
     if converged or service.stop is not None:
         return ""
     return message if result.complete else f"still in progress at the end of the simulated rollout: {message}"

@@ -25,6 +25,7 @@ from stackd.engine.outcome.holds import hold_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
+from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.outcomes import CauseKind
@@ -213,12 +214,19 @@ def _progress_problem(
         since=rfc3339(since),
         what=f"{service.name} {what}",
         why=": ".join(filter(None, (symptom.what, symptom.why))) if symptom else trouble.message,
-        next=symptom.next if symptom else f"run `stackd why {service.name}` to see what its tasks are waiting for",
+        next=symptom.next if symptom else _next_for_wait(view, service),
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
     )
     return with_evidence(view, problem, task)
+
+
+def _next_for_wait(view: View, service: Service) -> str:
+    if find_port_wait(view, service):
+        override = " --override" if source_of(view, service.stack) else ""
+        return f"correct the route's port, or discard the change with `stackd service rollback {service.name}{override}`"
+    return f"run `stackd why {service.name}` to see what its tasks are waiting for"
 
 
 def _no_node_problem(view: View, service: Service) -> ProblemView:
