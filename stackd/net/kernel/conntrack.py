@@ -14,12 +14,23 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from stackd.net.kernel.codec import ACK, DUMP, HEADER_BYTES, NESTED, encode, raw_attribute, raw_message, split_attributes
+from stackd.net.kernel.codec import (
+    ACK,
+    DUMP,
+    HEADER_BYTES,
+    NESTED,
+    REQUEST,
+    encode,
+    raw_attribute,
+    raw_message,
+    split_attributes,
+)
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
 log = logging.getLogger(__name__)
 
-_CT_DELETE = 0x102
+_CT_DELETE, _CT_GET_STATS = 0x102, 0x105
+_CTA_STATS_GLOBAL_ENTRIES = 1
 _CTA_TUPLE_ORIG, _CTA_TUPLE_REPLY = 1, 2
 _CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
 _CTA_IP_V4_SRC, _CTA_IP_V4_DST = 1, 2
@@ -85,10 +96,12 @@ def forget_flows(is_stale: Callable[[UdpFlow], bool]) -> None:
         log.info("failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error)
 
 
-def has_flows() -> bool:
-    """Return True if this network namespace may have conntrack entries. Reads a counter; a dump would take milliseconds."""
-    count = Path("/proc/sys/net/netfilter/nf_conntrack_count")
-    return not count.exists() or count.read_text().strip() != "0"
+def has_flows(netfilter: NetlinkSocket) -> bool:
+    """Return True if the network namespace of a netfilter socket may have conntrack entries. Reads a counter; a dump would
+    take milliseconds.
+    """
+    kind, message = netfilter.ask(raw_message(_CT_GET_STATS, REQUEST, bytes(4)))
+    return kind != _CT_GET_STATS or any(split_attributes(message, HEADER_BYTES + 4)[_CTA_STATS_GLOBAL_ENTRIES])
 
 
 def has_udp_senders() -> bool:

@@ -122,6 +122,11 @@ class NetlinkSocket:
             if code and code not in ignore:
                 raise OSError(code, os.strerror(code))
 
+    def ask(self, request: bytes) -> tuple[int, bytes]:
+        """Send a request whose response is one short message, and return that message's type and bytes. It may be an error."""
+        self._socket.send(request)
+        return next(split_messages(self._socket.recv(4096)))
+
     def dump(self, request: bytes) -> list[bytes]:
         """Send a dump request, and return the messages of the response with their headers."""
         self._socket.send(request)

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.codec import HEADER_BYTES, REQUEST, encode, split_attributes, split_messages
+from stackd.net.kernel.codec import HEADER_BYTES, REQUEST, encode, split_attributes
 from stackd.net.kernel.low_fds import LowDescriptors
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 from stackd.net.kernel.nft_messages import table_request
@@ -130,16 +130,14 @@ class RulesetWatcher(NetlinkSocket):
 
     def generation(self) -> int:
         """Return the ruleset generation, which changes with every nftables transaction in the namespace."""
-        self._socket.send(_generation_request())
-        kind, message = next(split_messages(self._socket.recv(4096)))
+        kind, message = self.ask(_generation_request())
         if kind != _NFT_MSG_NEWGEN:
             raise OSError(errno.EPROTO, "cannot read the nftables ruleset generation")
         return int.from_bytes(split_attributes(message, HEADER_BYTES + 4)[_NFTA_GEN_ID])
 
     def has_table(self, table: str) -> bool:
         """Return True if a table such as "inet stackd" exists. Its family must be `inet`."""
-        self._socket.send(table_request(table.removeprefix("inet ")))
-        kind, _ = next(split_messages(self._socket.recv(4096)))
+        kind, _ = self.ask(table_request(table.removeprefix("inet ")))
         return kind == _NFT_MSG_NEWTABLE
 
     def load(self, batch: bytes) -> None:

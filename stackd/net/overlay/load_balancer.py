@@ -8,6 +8,7 @@ Existing connections keep their backend. A virtual IP without backends rejects c
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from ipaddress import ip_address
 
 from stackd.net.desired_state import DesiredNetwork, NetworkService
@@ -38,6 +39,18 @@ def service_backends(service: NetworkService) -> VipBackends:
     if service.v6:
         vips[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
     return vips
+
+
+def removed_backends(before: VipBackends, after: VipBackends) -> dict[str, frozenset[str]]:
+    """Return the backends that are gone, for each virtual IP that has lost any."""
+    changed = (address for address, tasks in before.items() if tasks != after.get(address))
+    return {address: gone for address in changed if (gone := _difference(before[address], after.get(address, ())))}
+
+
+@lru_cache(16)
+def _difference(before: tuple[str, ...], after: tuple[str, ...]) -> frozenset[str]:
+    """Return the backends that only `before` has. It is cached, because every task on a network sees the same change."""
+    return frozenset(before).difference(after)
 
 
 def render_table(vips: VipBackends, gateway_interface: str, gate: str = "") -> str:

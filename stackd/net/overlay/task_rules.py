@@ -62,7 +62,7 @@ class TaskRules:
                 namespaces.inside(self._namespace, keep_half_closed_connections)
         self._loaded = wanted
         if before is not None:
-            self._shrunk_vips |= _shrunk(before.backends, wanted.backends)
+            self._shrunk_vips.update(load_balancer.removed_backends(before.backends, wanted.backends))
             self.delete_stale_flows(force=False)
 
     def repair(self) -> bool:
@@ -82,9 +82,13 @@ class TaskRules:
         Scanning the conntrack table takes milliseconds. So without `force`, it is deferred while the task has no UDP socket
         that could use the entries.
         """
-        if self._loaded is not None and self._shrunk_vips:
-            with suppress(OSError):  # without conntrack access, the entries expire after two minutes
+        if self._loaded is None or not self._shrunk_vips:
+            return
+        with suppress(OSError):  # without conntrack access, the entries expire after two minutes
+            if has_flows(self._watcher):
                 namespaces.inside(self._namespace, partial(self._delete_stale_flows, self._loaded.backends, force))
+            else:
+                self._shrunk_vips = set()
 
     def clear(self) -> None:
         """Delete stackd's nftables tables for load balancing and DNS from a container's network namespace. Errors are ignored,
@@ -122,11 +126,9 @@ class TaskRules:
         return True
 
     def _delete_stale_flows(self, backends: VipBackends, force: bool) -> None:
-        if has_flows():
-            if not (force or has_udp_senders()):
-                return
+        if force or has_udp_senders():
             delete_flows(partial(_is_stale, backends, self._shrunk_vips))
-        self._shrunk_vips = set()
+            self._shrunk_vips = set()
 
     def _listing(self) -> str:
         try:
@@ -154,12 +156,6 @@ def _deletion(table: str) -> str:
 
 def _parts(rules: Ruleset) -> tuple[bool, bool]:
     return bool(rules.backends), bool(rules.isolation_chain)
-
-
-def _shrunk(before: VipBackends, after: VipBackends) -> set[str]:
-    """Return the virtual IPs that have lost a backend."""
-    changed = (address for address, tasks in before.items() if tasks != after.get(address))
-    return {address for address in changed if set(before[address]).difference(after.get(address, ()))}
 
 
 def _is_stale(backends: VipBackends, addresses: Container[str], flow: UdpFlow) -> bool:
