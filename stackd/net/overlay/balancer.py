@@ -6,19 +6,26 @@ The kernel balances by itself, so no packet waits for the daemon.
 from __future__ import annotations
 
 import logging
+import math
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from stackd.base.ids import NetworkId
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.load_balancer import VipBackends, removed_backends
 from stackd.net.overlay.task_rules import Ruleset, TaskRules
 
 log = logging.getLogger(__name__)
 
 EAGER_TASKS = 100
-"""Number of local tasks on a network above which additional backends wait for the next other change or periodic check."""
+"""Number of local tasks on a network above which it is crowded, and changes that no connection depends on are batched."""
+
+BATCH_PAUSE_RATIO, MAX_BATCH_PAUSE_SECONDS = 4, 1.0
+"""The pause between two batches, as a multiple of the time that the first has taken, and its limit."""
+
+_Addresses = Mapping[NetworkId, frozenset[str]]
 
 
 @dataclass(slots=True)
@@ -37,8 +44,21 @@ class LoadBalancer:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._backends: Mapping[NetworkId, VipBackends] = {}
-        self._waiting: Mapping[NetworkId, frozenset[str]] = {}
+        self._waiting: _Addresses = {}
         self._clients: dict[str, _Client] = {}
+        self._batch: dict[NetworkId, frozenset[str]] = {}
+        """The former backends that are still in the tasks' rules."""
+        self._pause_ends_at = 0.0
+
+    @property
+    def may_batch(self) -> bool:
+        """Return True if removals are waiting for a batch, or the node has so many tasks that they might."""
+        return bool(self._batch) or len(self._clients) > EAGER_TASKS
+
+    @property
+    def batch_due_at(self) -> float:
+        """Return the monotonic time at which to call `apply_due_batch`, or infinity if no removal is waiting."""
+        return self._pause_ends_at if self._batch else math.inf
 
     def close(self) -> None:
         """Bring all tasks' rules up to date, and leave them in place."""
@@ -67,18 +87,30 @@ class LoadBalancer:
                 client.rules.clear()
             client.rules.close()
 
-    def set_backends(self, backends: Mapping[NetworkId, VipBackends], waiting: Mapping[NetworkId, frozenset[str]]) -> None:
-        """Set the backends of all virtual IPs. When this returns, new connections of all tasks go only to these backends. Those
-        to the `waiting` addresses aren't refused.
+    def set_backends(self, backends: Mapping[NetworkId, VipBackends], waiting: _Addresses, retiring: _Addresses) -> None:
+        """Set the backends of all virtual IPs. When this returns, new connections of all tasks go only to these backends or,
+        until the next batch, to the `retiring` ones, which still serve. Those to the `waiting` addresses aren't refused.
 
         Errors are logged, and `repair` retries.
         """
         with self._lock:
-            before, self._backends = self._backends, backends
+            previous, self._backends = self._backends, backends
             waited, self._waiting = self._waiting, waiting
-            for network in before.keys() | backends.keys():
-                is_urgent = waited.get(network) != waiting.get(network)
-                self._apply_change(network, before.get(network, {}), backends.get(network, {}), is_urgent=is_urgent)
+            for network in previous.keys() | backends.keys():
+                if waited.get(network) != waiting.get(network):
+                    self._update_network(network)
+                else:
+                    self._apply_change(network, previous.get(network, {}), retiring.get(network, frozenset()))
+
+    def apply_due_batch(self) -> None:
+        """Remove the retiring backends from the tasks' rules, unless the pause after the previous batch still lasts."""
+        with self._lock:
+            if (began := time.monotonic()) < self.batch_due_at:
+                return
+            for network in list(self._batch):
+                self._update_network(network)
+            ended = time.monotonic()
+            self._pause_ends_at = ended + min(BATCH_PAUSE_RATIO * (ended - began), MAX_BATCH_PAUSE_SECONDS)
 
     def set_isolation(self, chains: Mapping[str, str]) -> None:
         """Replace the firewall rules that isolate these tasks from others on the node-local bridge.
@@ -112,13 +144,25 @@ class LoadBalancer:
             client.rules.delete_stale_flows()
             return was_changed
 
-    def _apply_change(self, network: NetworkId, before: VipBackends, after: VipBackends, *, is_urgent: bool) -> None:
-        if not is_urgent and (before is after or before == after):
+    def _apply_change(self, network: NetworkId, before: VipBackends, retiring: frozenset[str]) -> None:
+        """Update the rules of a network's tasks, unless it is crowded and they still lead only to backends that serve."""
+        after, batch = self._backends.get(network, {}), self._batch.get(network, frozenset())
+        if before == after and batch <= retiring:
             return
-        names = [name for name, client in self._clients.items() if network in client.networks]
-        if is_urgent or len(names) <= EAGER_TASKS or not _only_adds_backends(before, after):
-            for name in names:
-                self._update(name)
+        batch = batch.union(*removed_backends(before, after).values())
+        can_wait = batch <= retiring and _keeps_a_backend_of_each_vip(before, after)
+        if not can_wait or len(self._clients_on(network)) <= EAGER_TASKS:
+            self._update_network(network)
+        elif batch:
+            self._batch[network] = batch
+
+    def _clients_on(self, network: NetworkId) -> list[str]:
+        return [name for name, client in self._clients.items() if network in client.networks]
+
+    def _update_network(self, network: NetworkId) -> None:
+        for name in self._clients_on(network):
+            self._update(name)
+        self._batch.pop(network, None)
 
     def _update(self, name: str) -> None:
         client = self._clients[name]
@@ -135,7 +179,6 @@ class LoadBalancer:
         return Ruleset(backends, client.isolation_chain, waiting)
 
 
-def _only_adds_backends(before: VipBackends, after: VipBackends) -> bool:
-    """Return True if the rules for `before` still lead every connection to a backend that serves."""
+def _keeps_a_backend_of_each_vip(before: VipBackends, after: VipBackends) -> bool:
     changed = (address for address, tasks in before.items() if tasks != after[address])
-    return before.keys() == after.keys() and all(before[one] and set(before[one]) <= set(after[one]) for one in changed)
+    return before.keys() == after.keys() and all(set(before[one]).intersection(after[one]) for one in changed)

@@ -39,6 +39,7 @@ class _Corrected(NamedTuple):
     tasks: Mapping[TaskId, tuple[NetworkMember, NetworkMember]]
     service: NetworkService
     backends: VipBackends
+    retiring: frozenset[str]
 
 
 class EffectiveNetworks:
@@ -50,6 +51,8 @@ class EffectiveNetworks:
         self.networks: DesiredNetworks = {}
         self.backends: Mapping[NetworkId, VipBackends] = {}
         self.waiting: Mapping[NetworkId, frozenset[str]] = {}
+        self.retiring: Mapping[NetworkId, frozenset[str]] = {}
+        """The addresses of the local tasks that still serve, although the managers have taken them out of load balancing."""
         self._local: dict[TaskId, LocalTaskStatus] = {}
         self._changed_tasks: set[TaskId] = set()
         self._services: dict[NetworkId, dict[ServiceId, _Corrected]] = {}
@@ -70,9 +73,13 @@ class EffectiveNetworks:
             id: msgspec.structs.replace(desired[id], services=tuple(one.service for one in services.values()))
             for id, services in self._services.items()
         }
-        if networks == self.networks:
+        retiring = {
+            id: frozenset(address for one in services.values() for address in one.retiring)
+            for id, services in self._services.items()
+        }
+        if (networks, retiring) == (self.networks, self.retiring):
             return False
-        self.networks = networks
+        self.networks, self.retiring = networks, retiring
         self.waiting = {id: waiting_vips(network) for id, network in networks.items()}
         self.backends = {
             id: {address: tasks for one in services.values() for address, tasks in one.backends.items()}
@@ -97,7 +104,9 @@ class EffectiveNetworks:
                 pair = member, _member_with_status(network, member, self._local.get(id, ABSENT))
             tasks[id] = pair
         service = msgspec.structs.replace(described, members=tuple([corrected for _, corrected in tasks.values()]))
-        return _Corrected(described, tasks, service, service_backends(service))
+        retiring = (one for one in service.members if not one.balanced and self._local.get(one.task_id, ABSENT).serves)
+        addresses = frozenset(address for one in retiring for address in (one.v4, one.v6) if address)
+        return _Corrected(described, tasks, service, service_backends(service), addresses)
 
 
 def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:

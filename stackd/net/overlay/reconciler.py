@@ -7,7 +7,9 @@ and removes what a killed daemon left behind.
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import math
 import threading
 import time
 from collections import Counter, deque
@@ -213,9 +215,17 @@ class OverlayReconciler:
 
     def barrier(self) -> Future[None]:
         """Return a future that completes when all overlay network updates received from managers so far have been applied to
-        the kernel, or have failed.
+        the kernel, or have failed. For the removal of local tasks that still serve, see `wait_for_batch`.
         """
         return self._thread.barrier()
+
+    async def wait_for_batch(self) -> None:
+        """Wait until the local tasks that managers have taken out of load balancing have left the rules of crowded networks."""
+        if self._balancer.may_batch:
+            await asyncio.wrap_future(self.barrier())
+            if (due_at := self._balancer.batch_due_at) < math.inf:
+                await asyncio.sleep(due_at - time.monotonic())
+                await asyncio.wrap_future(self.barrier())
 
     def attach(self, member: OverlayMember, namespace: str) -> None:
         """Connect a task to its overlay networks, and load the rules with which it reaches the virtual IPs of services. Raises
@@ -432,6 +442,7 @@ class OverlayReconciler:
                     self._merge_updates()
                     self._vxlan.sync(self._used())
                     self._update_backends()
+                self._balancer.apply_due_batch()
                 if is_check_due:
                     self._check_drift(count_repairs=not is_requested)
         finally:
@@ -441,11 +452,11 @@ class OverlayReconciler:
                 )
 
     def _idle(self) -> float:
-        """Save the desired overlay networks to disk, and return the seconds until the next check of the kernel or WireGuard
-        handshake retry.
+        """Save the desired overlay networks to disk, and return the seconds until the next check of the kernel, WireGuard
+        handshake retry or batch of rule changes.
         """
         self._file.save(self._desired)
-        return max(0.0, min(self._next_check_at, self._encryption.retry_at) - time.monotonic())
+        return max(0.0, min(self._next_check_at, self._encryption.retry_at, self._balancer.batch_due_at) - time.monotonic())
 
     def _check_drift(self, *, count_repairs: bool = True) -> None:
         """Compare the overlay networks in the kernel (interfaces, tunnels and nftables rules) with their desired state, and
@@ -555,7 +566,7 @@ class OverlayReconciler:
         """Pass changes of the services and of the local tasks' health on to DNS and load balancing."""
         if self._effective.refresh(self._desired):
             self._on_change(self._effective.networks)
-            self._balancer.set_backends(self._effective.backends, self._effective.waiting)
+            self._balancer.set_backends(self._effective.backends, self._effective.waiting, self._effective.retiring)
 
     def _load_rules(self, member: OverlayMember, allowed: _AllowedPeers) -> None:
         """Load a task's load balancer rules and isolation filter. Raises OSError or NftFailed."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 import pytest
 
 from stackd.base.ids import ServiceId, TaskId
 from stackd.net.overlay import balancer
 from stackd.net.overlay.reconciler import OverlayReconciler
-from tests.support.hosts.overlay_testbed import UDP_CLIENT, UDP_SERVER, OverlayTestbed, a_service
+from tests.support.hosts.overlay_testbed import UDP_CLIENT, UDP_SERVER, OverlayTestbed, a_service, until
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -61,6 +63,68 @@ def test_removed_backend_and_first_backend_never_wait(testbed: OverlayTestbed) -
     reconciler.set_serving(A, serves=False)
     assert backends_of(testbed, "c0") == set()
     reconciler.set_serving(B, serves=True)
+    assert backends_of(testbed, "c0") == {"b"}
+
+
+def retire(reconciler: OverlayReconciler, *tasks: str) -> None:
+    """Apply an update from the managers in which exactly these servers are marked for shutdown."""
+    reconciler.submit(a_service(VIP, stopping=tasks, **SERVERS))
+    reconciler.barrier().result()
+
+
+def after_a_batch(
+    testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch, pause: float, clients: int = 1
+) -> OverlayReconciler:
+    """Return a node with the backends `a` and `b`, which has just begun a pause of this many seconds between batches."""
+    monkeypatch.setattr(balancer, "BATCH_PAUSE_RATIO", 1e9)
+    monkeypatch.setattr(balancer, "MAX_BATCH_PAUSE_SECONDS", pause)
+    reconciler = a_node(testbed, clients)
+    reconciler.set_serving(B, serves=True)
+    reconciler.observations()
+    retire(reconciler, "b")
+    assert backends_of(testbed, "b") == {"a"}
+    retire(reconciler)
+    reconciler.observations()
+    return reconciler
+
+
+@pytest.mark.parametrize(("clients", "at_once"), [(0, {"b"}), (1, {"a", "b"})])
+def test_retiring_backend_waits_for_a_batch_only_on_a_crowded_network_and_while_it_serves(
+    testbed, monkeypatch, clients, at_once
+) -> None:
+    reconciler = after_a_batch(testbed, monkeypatch, 600, clients)
+    retire(reconciler, "a")
+    assert backends_of(testbed, "b") == at_once
+    reconciler.set_serving(A, serves=False)
+    assert backends_of(testbed, "b") == {"b"}
+
+
+def test_last_backend_does_not_wait_for_a_batch(testbed, monkeypatch) -> None:
+    retire(after_a_batch(testbed, monkeypatch, 600), "a", "b")
+    assert backends_of(testbed, "c0") == set()
+
+
+def test_failed_backend_does_not_wait_for_a_batch(testbed, monkeypatch) -> None:
+    after_a_batch(testbed, monkeypatch, 600).set_serving(A, serves=False)
+    assert backends_of(testbed, "c0") == {"b"}
+
+
+def test_stopping_daemon_applies_the_batch(testbed, monkeypatch) -> None:
+    reconciler = after_a_batch(testbed, monkeypatch, 600)
+    retire(reconciler, "a")
+    reconciler.close()
+    assert backends_of(testbed, "c0") == {"b"}
+
+
+def test_batch_is_applied_after_the_pause_without_another_change(testbed, monkeypatch) -> None:
+    retire(after_a_batch(testbed, monkeypatch, 1), "a")
+    until(lambda: backends_of(testbed, "c0") == {"b"}, "the batch is applied")
+
+
+def test_stopping_task_waits_until_it_has_left_the_rules(testbed, monkeypatch) -> None:
+    reconciler = after_a_batch(testbed, monkeypatch, 1)
+    reconciler.submit(a_service(VIP, stopping=["a"], **SERVERS))
+    asyncio.run(reconciler.wait_for_batch())
     assert backends_of(testbed, "c0") == {"b"}
 
 

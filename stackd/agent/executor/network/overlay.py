@@ -128,6 +128,11 @@ class OverlayNetworks:
         if self._reconciler is not None:
             await asyncio.wrap_future(self._reconciler.barrier())
 
+    async def wait_for_batch(self) -> None:
+        """Wait before a task is stopped, so that on a crowded network it leaves load balancing together with others."""
+        if self._reconciler is not None:
+            await self._reconciler.wait_for_batch()
+
     def has_replicas(self, task_id: TaskId) -> bool:
         """Return True if another task of the same service accepts connections, on any node."""
         return self._reconciler is not None and self._reconciler.has_serving_sibling(task_id)

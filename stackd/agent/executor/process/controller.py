@@ -245,6 +245,7 @@ class ProcessController:
             if self._is_paused:
                 await self.resume()  # a paused task cannot handle the stop signal
             await in_thread(lambda: self._host.resolver.hide(self._context.id))
+            await self._host.networks.wait_for_batch()
             await self._drain_connections(monitor)
             grace = self._container.stop_grace_ns / SECOND
             await self._terminate(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)

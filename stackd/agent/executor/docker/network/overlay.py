@@ -319,6 +319,7 @@ class ContainerNetworks:
     async def drain(self, task_id: TaskId, pid: int, timeout_seconds: float) -> None:
         """Remove a stopping task from DNS and load balancing, and wait a limited time for its connections to drain."""
         self._postponed.pop(task_id, None)
+        await self.overlay.wait_for_batch()
         directory = self._directory(task_id)
         if (record := directory.record()) is not None:
             listening = open_ports(pid)
