@@ -37,7 +37,7 @@ from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import read_ruleset
 from stackd.net.kernel.netlink import Netlink
-from stackd.net.kernel.nftables import NftFailed, open_nft
+from stackd.net.kernel.nftables import NftFailed, has_nft
 from stackd.spec.stack import Resources
 
 _ANY_LIMIT = Resources(nano_cpus=1, memory_bytes=1, pids=1)
@@ -97,7 +97,7 @@ def probe_host(
         apparmor_obstacle=profile_obstacle() if isolated else "",
         port_mode=PortMode(port_mode),
         port_reason=reason,
-        has_nftables=open_nft() is not None,
+        has_nftables=has_nft(),
         cgroup_version=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
         unlimited=tuple(filter(None, groups.unsupported_limits(_ANY_LIMIT).split(", "))) if groups else (),
         clock_synchronized=_is_clock_synchronized(),
@@ -163,7 +163,7 @@ def _engine_networks(address: str, directory: Path) -> tuple[str, str]:
     from stackd.agent.executor.docker.engine.host_network import NO_NFTABLES
 
     try:
-        obstacle = network_obstacle(address, directory) or (NO_NFTABLES if open_nft() is None else None)
+        obstacle = network_obstacle(address, directory) or (None if has_nft() else NO_NFTABLES)
     except TaskFault:
         return "", ""  # a slow answer says nothing about the networks, and a running daemon reports their true state
     return (obstacle.cause, obstacle.hint) if obstacle else ("", "")

@@ -54,6 +54,15 @@ class Nft(Protocol):
     def close(self) -> None: ...
 
 
+def has_nft() -> bool:
+    """Return True if libnftables or the `nft` program is installed."""
+    try:
+        _library()
+    except OSError:
+        return find_program("nft") is not None
+    return True
+
+
 def open_nft(namespace: str = "") -> Nft | None:
     """Return an object that runs nftables commands through libnftables or the `nft` program, or None if neither is installed.
 

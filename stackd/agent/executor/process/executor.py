@@ -141,4 +141,5 @@ def detect_port_mode() -> tuple[str, str]:
     found = detect_port_backend()
     if found.nft is None:
         return "relay", f"{found.reason}; {found.limitations}"
+    found.nft.close()
     return "rules", "forwarded by nftables"

@@ -12,7 +12,7 @@ from typing import Any
 from stackd.engine.state.values import NodeWarning
 from stackd.net.firewall.iptables import legacy_versions
 from stackd.net.kernel.conntrack import is_local
-from stackd.net.kernel.nftables import open_nft
+from stackd.net.kernel.nftables import has_nft
 from stackd.net.kernel.programs import find_program, run_program
 from stackd.net.ports.rules import ANY_ADDRESS
 
@@ -75,7 +75,7 @@ def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwo
     if os.geteuid() != 0:
         return NOT_ROOT
     forwards = bool(has_nat_rules())
-    if forwards and open_nft() is None:
+    if forwards and not has_nft():
         return NO_NFTABLES
     options = bridge.get("Options") or {}
     default_ip = "" if options.get(_BINDING, "") in ANY_ADDRESS else options[_BINDING]

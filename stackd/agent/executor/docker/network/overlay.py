@@ -40,7 +40,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
 from stackd.engine.state.model import AttachedContainer
 from stackd.net.desired_state import NodeNetworks
-from stackd.net.kernel.nftables import NftFailed, open_nft
+from stackd.net.kernel.nftables import NftFailed, has_nft
 
 log = logging.getLogger(__name__)
 
@@ -89,7 +89,7 @@ class ContainerNetworks:
             return NOT_ROOT
         if start_gate.gate_binary() is None:
             return Obstacle("stackd has no entrypoint wrapper for this CPU architecture", "use an x86-64 or ARM64 host")
-        return NO_NFTABLES if open_nft() is None else Obstacle(self.overlay.error, KERNEL_HINT)
+        return Obstacle(self.overlay.error, KERNEL_HINT) if has_nft() else NO_NFTABLES
 
     def postpone(self, context: TaskContext, container: ContainerInfo) -> None:
         """Remember a running container, so that `retry` adds its overlay networks once they are available."""

@@ -110,9 +110,9 @@ def test_docker_bridge_without_a_reported_gateway_is_recognized_by_its_first_add
 @pytest.mark.usefixtures("as_root")
 def test_docker_publishes_all_ports_if_stackd_lacks_nftables_or_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(host_network, "has_nat_rules", lambda: True)
-    monkeypatch.setattr(host_network, "open_nft", lambda: None)
+    monkeypatch.setattr(host_network, "has_nft", lambda: False)
     assert parse_engine_network({}, bridge("127.0.0.1")) == host_network.NO_NFTABLES
-    monkeypatch.setattr(host_network, "open_nft", object)
+    monkeypatch.setattr(host_network, "has_nft", lambda: True)
     assert parse_engine_network({}, bridge("127.0.0.1")) == EngineNetwork(forwards=True)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     assert parse_engine_network({}, bridge("127.0.0.1")) == host_network.NOT_ROOT
