@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from stackd.api.dashboard_relay import RELAY_DASHBOARD, RelayedRequest, ResponsePart
 from stackd.api.rpc.method import Caller
@@ -16,8 +17,9 @@ from stackd.base.errors import Unavailable
 from stackd.daemon.roles.dashboard_sessions import DASHBOARD_PATH, DashboardManager, StoredSessions
 from stackd.engine.state.routes import dashboard_origins
 from stackd.http.messages import HttpError, Request, RequestHead, Response
-from stackd.web.server import DashboardApp
-from stackd.web.sessions import DashboardAddress, SessionStore
+
+if TYPE_CHECKING:
+    from stackd.web.server import DashboardApp
 
 KEEPALIVE_SECONDS = 10.0
 """Interval of the empty parts that tell a slow action from a hung manager."""
@@ -75,6 +77,9 @@ class DashboardBackend:
 
     @cached_property
     def _app(self) -> DashboardApp:
+        from stackd.web.server import DashboardApp  # lazy import: many clusters don't share a dashboard
+        from stackd.web.sessions import DashboardAddress, SessionStore
+
         address = DashboardAddress(origins=self._origins, sign_in_hint=_HINT, base_path=DASHBOARD_PATH)
         return DashboardApp(SessionStore(address, time.monotonic, StoredSessions(self._manager)))
 

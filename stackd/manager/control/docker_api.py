@@ -1,11 +1,13 @@
 """The leader's side of the Docker-compatible API. Reads use the in-memory cluster state, and writes are submitted as commands
-to the loop that changes it.
+to the loop that changes it. The code for both is imported at the first request, because many clusters never get one.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,16 +26,13 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.docker_api.errors import error_body, without_rpc_prefix
 from stackd.docker_api.events import DockerEventLog, EventQuery
-from stackd.docker_api.get_routes import read
 from stackd.docker_api.request import DockerApiRequest
-from stackd.docker_api.service_cache import ServiceListCache
 from stackd.engine.admit.inputs import RecordAction
 from stackd.engine.state.model import Row
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.auth.limited_state import LimitedStates
-from stackd.manager.control.docker_api_writes import DockerWrites
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.faults import Work
 from stackd.manager.core.interfaces import Execute
@@ -43,6 +42,10 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.contained import AREA
 from stackd.spec import shorthand
 from stackd.spec.docker.body import Body
+
+if TYPE_CHECKING:
+    from stackd.docker_api.service_cache import ServiceListCache
+    from stackd.manager.control.docker_api_writes import DockerWrites
 
 AUDITED_REQUEST_LENGTH = 200
 """Maximum length of a Docker Engine API request as quoted in an audit event. It fits a path with a full container ID."""
@@ -61,17 +64,28 @@ class DockerApiHandlers:
         self._node_id = node_id
         self._command = command
         self._tags = tags
-        self._writes = DockerWrites(self._view, command, objects, tags)
+        self._objects = objects
         self._events = DockerEventLog(self._view)
-        self._service_cache = ServiceListCache()
+        self._service_cache: ServiceListCache | None = None
         self._limited_states = LimitedStates()
         writer.listen(self._events.notice)
 
     def _view(self) -> View:
         return self._writer.view
 
+    @cached_property
+    def _writes(self) -> DockerWrites:
+        from stackd.manager.control.docker_api_writes import DockerWrites
+
+        return DockerWrites(self._view, self._command, self._objects, self._tags)
+
     @handles(READ_DOCKER)
     async def read(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+        from stackd.docker_api.get_routes import read
+        from stackd.docker_api.service_cache import ServiceListCache
+
+        if self._service_cache is None:
+            self._service_cache = ServiceListCache()
         try:
             if request.path[:1] == ("distribution",):
                 return _json_response(200, await self._image("/".join(request.path[1:-1]), caller))

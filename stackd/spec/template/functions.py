@@ -6,7 +6,6 @@ would reject. `and` and `or` short-circuit, so the evaluator implements them.
 
 from __future__ import annotations
 
-import html
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -185,6 +184,8 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
 
 
 def _html(*values: Value) -> str:
+    import html  # lazy import: its table of entities takes 0.5 MiB
+
     return html.escape(_print(*values))
 
 

@@ -1,4 +1,4 @@
-"""A worker loads none of the code that only managers run, and none for features that it doesn't use."""
+"""A worker loads none of the code that only managers run, and no node loads code for features that it doesn't use."""
 
 from __future__ import annotations
 
@@ -54,3 +54,10 @@ def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, oth
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert "stackd.agent.agent" in loaded
     assert (MANAGER_ONLY | UNUSED_LIBRARIES | other_executor).intersection(loaded) == set()
+
+
+def test_manager_imports_the_dashboard_and_the_docker_api_only_for_a_request() -> None:
+    program = WORKER.format(executor="process", more="import stackd.daemon.roles.manager")
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert "stackd.manager.manager" in loaded
+    assert {"html", "stackd.docker_api.services", "stackd.web.server", *UNUSED_LIBRARIES}.intersection(loaded) == set()
