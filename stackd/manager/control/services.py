@@ -94,17 +94,27 @@ class ServiceHandlers:
             if last is None or (services.items, services.results) != (last.items, last.results):
                 yield services
                 last = services
-            await asyncio.sleep(watch_pause_seconds(took))
+            await self._pause_watch(request, services, took)
             has_counts = any(one.rollout and one.rollout.canary and one.rollout.canary.tasks for one in services.items)
             with suppress(TimeoutError):
                 async with asyncio.timeout(CANARY_REFRESH_SECONDS if has_counts else None):
                     await self._writer.applied.wait_past(services.index)
 
+    async def _pause_watch(self, request: control.ListRequest, listed: control.Services, listing_seconds: float) -> None:
+        """Pause after a listing. A new result of a revision, which ends a command's wait, cuts the pause to its minimum."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(watch_pause_seconds(listing_seconds)):
+                await asyncio.sleep(WATCH_PAUSE_RATIO * listing_seconds)
+                while self._results(request) == listed.results:
+                    await self._writer.applied.wait_past(self._writer.applied.index)
+
     def _services(self, request: control.ListRequest) -> control.Services:
         items = tuple(map(self._show.service, self._select(request)))
+        return control.Services(items=items, index=self._writer.applied.index, results=self._results(request))
+
+    def _results(self, request: control.ListRequest) -> dict[str, str]:
         revisions = filter(None, map(self._view.revisions.get, request.revisions))
-        results: dict[str, str] = {row.id: row.state.value for row in revisions if row.has_outcomes}
-        return control.Services(items=items, index=self._writer.applied.index, results=results)
+        return {row.id: row.state.value for row in revisions if row.has_outcomes}
 
     def _select(self, request: control.ListRequest) -> list[Service]:
         if request.service:

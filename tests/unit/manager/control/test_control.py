@@ -41,7 +41,8 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-from stackd.engine.admit.inputs import PutSource, RemoveNode
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveNode
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
@@ -293,6 +294,18 @@ def test_service_watch_sends_only_visible_changes() -> None:
         assert [services.items[0].running for services in pushed][-1] == 2
         assert all(one.items != other.items for one, other in pairwise(pushed))
         assert [one.index for one in pushed] == sorted(one.index for one in pushed)
+
+    play(story)
+
+
+def test_result_of_a_revision_ends_the_pause_of_a_service_watch(monkeypatch) -> None:
+    monkeypatch.setattr("stackd.manager.control.services.watch_pause_seconds", lambda _: 3600.0)
+
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        revision = (await manager.apply(two_services())).revision
+        pushed = await first(manager.calls.stream(WATCH, ListRequest(revisions=(revision,)), ANN), 2)
+        assert [one.results[revision] for one in pushed] == ["rolling", "converged"]
 
     play(story)
 
