@@ -310,7 +310,10 @@ class SimulatedWorld:
         start, lag = HEALTHY_SECONDS * has_check, 3 * shape.on_docker * has_check
         watched = start + lag + shape.monitor
         lifetime = {"late-crash": watched - 1, "slow-crash": watched + 1}.get(build.kind)
-        return ImageBehaviour(start_seconds=start, regular_check_seconds=lag, exits_after=lifetime, exit_code=1)
+        sockets = (ListeningSocket(port=build.port, address="0.0.0.0"),) if role == "web" and shape.has_route else None
+        return ImageBehaviour(
+            start_seconds=start, regular_check_seconds=lag, exits_after=lifetime, exit_code=1, sockets=sockets
+        )
 
     def break_programs(self, role, seconds):
         """Kill the running processes of a role, and for `seconds` each new process of the same builds."""
