@@ -11,13 +11,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-import click
-
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.cli.stack_loading import Candidate, load_candidate, named_environment, read_inputs
 from stackd.cli.stack_loading import StackFile as StackFile
 from stackd.cli.stack_search import find_stacks, relative_to_root
-from stackd.cli.stack_selection import StackSelection
+from stackd.cli.stack_selection import SelectionError, StackSelection
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import (
     drop_used_override_warnings,
@@ -50,6 +48,10 @@ class StackLoadResult:
     def warnings(self) -> tuple[Problem, ...]:
         return tuple(problem for problem in self.problems if problem.severity != "error")
 
+    def notes(self) -> list[str]:
+        """Format the warnings and the skipped files, for a command that goes on."""
+        return [*([format_summarized(self.warnings)] if self.warnings else []), *self.skipped_lines()]
+
     def skipped_lines(self) -> list[str]:
         return [f"skipped {path}: {self._explain(path, reason)}" for path, reason in self.skipped.items()]
 
@@ -63,8 +65,8 @@ class StackLoadResult:
         return f"is an environment's override file, which applies only with --environment {overlay.environment}"
 
 
-def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
-    """Merge the stack files given with `-f`, in order, into one Compose document. Warnings are printed to stderr.
+def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> tuple[LoadedDocument, Sequence[Problem]]:
+    """Merge the stack files given with `-f`, in order, into one Compose document. Return it with its warnings.
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
@@ -75,19 +77,11 @@ def read_merged_document(selection: StackSelection, environment: Mapping[str, st
     loaded = load_document(*read_inputs(_merged(selection, candidates), selection, environment))
     loaded.problems.raise_form_errors()
     unused = _unused_name(selection, loaded.document.name, loaded.sources.position("name"))
-    if warnings := (*problems, *loaded.problems.warnings(), *unused):
-        click.echo(format_summarized(warnings), err=True)
-    return loaded
+    return loaded, (*problems, *loaded.problems.warnings(), *unused)
 
 
-def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tuple[StackFile, ...]:
-    return read_stacks_and_warnings(selection, environment)[0]
-
-
-def read_stacks_and_warnings(
-    selection: StackSelection, environment: Mapping[str, str], *, builds: bool = False
-) -> tuple[tuple[StackFile, ...], Sequence[Problem]]:
-    """Load the selected stack files. Warnings are printed to stderr. With `builds`, the caller builds their images.
+def load_valid_stacks(selection: StackSelection, environment: Mapping[str, str], *, builds: bool = False) -> StackLoadResult:
+    """Load the selected stack files for use. With `builds`, the caller builds their images.
 
     Raises SpecErrors with every problem found, and the same errors as `check_stacks`.
     """
@@ -95,13 +89,8 @@ def read_stacks_and_warnings(
     if findings.errors:
         raise SpecErrors(findings.problems)
     _check_environment_has_stacks(bool(findings.stacks), findings.skipped)
-    if warnings := [
-        one for one in findings.warnings if not (builds and one.code == "spec.key.ignored" and one.key.endswith(".build"))
-    ]:
-        click.echo(format_summarized(warnings), err=True)
-    for line in findings.skipped_lines():
-        click.echo(line, err=True)
-    return findings.stacks, warnings
+    kept = (one for one in findings.problems if not (builds and one.code == "spec.key.ignored" and one.key.endswith(".build")))
+    return replace(findings, problems=tuple(kept))
 
 
 def _check_environment_has_stacks(has_stacks: bool, skipped: Mapping[str, str]) -> None:
@@ -126,7 +115,7 @@ def check_stacks(
     deploy additional stacks. The rules for a newly added git source apply with `as_new_source`, or if that search finds
     nothing. Errors in `.stackd.yaml` are warnings, unless `checks_settings` is set.
 
-    Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
+    Raises SelectionError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
     is_named = selection.name is not None or selection.project_name is not None
@@ -171,12 +160,12 @@ def _merged(selection: StackSelection, candidates: Sequence[Candidate]) -> Candi
     """Combine the stack files given with `-f` into one stack, in which later files override the first and paths are relative to
     the first.
 
-    Files in a directory are separate stacks, so a directory with more than one stack file raises click.UsageError.
+    Files in a directory are separate stacks, so a directory with more than one stack file raises SelectionError.
     """
     if len(candidates) != len(selection.paths):
         paths = ", ".join(selection.paths)
         message = f"only individual files can be merged into one stack; {paths} has {len(candidates)} stack files"
-        raise click.UsageError(message, click.get_current_context())
+        raise SelectionError(message)
     return replace(candidates[0], overrides=tuple(candidates[1:]))
 
 

@@ -10,13 +10,11 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-import click
-
 from stackd.base.errors import Problem, StackdError
 from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.piped_file import STDIN, PipedFiles
 from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
-from stackd.cli.stack_selection import StackSelection
+from stackd.cli.stack_selection import SelectionError, StackSelection
 from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
 from stackd.gitops.discovery import (
@@ -46,8 +44,7 @@ def find_stacks(
     A file that `.stackd.yaml` lists under `files` stands for its whole stack, unless the caller `merges` several paths itself.
     """
     if not selection.paths:
-        ctx = click.get_current_context()
-        raise click.UsageError(f"no stack files specified; use -f, as in `{ctx.command_path} -f .` for this directory", ctx)
+        raise SelectionError("no stack files specified")
     read_variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
     candidates: list[Candidate] = []
     problems = list(_settings_mistakes(selection.paths, is_strict=is_strict))
@@ -239,7 +236,8 @@ def _explicit_file(path: Path, selection: StackSelection) -> Candidate:
     project = folder if selection.project_directory is None else Path(selection.project_directory).resolve()
     if str(path) == STDIN:
         name = _display_path(derived_name("stack.yaml", project.name))
-        return _in_enclosing_source(Candidate(PipedFiles(), STDIN, "<stdin>", name, was_named=True), selection)
+        piped = PipedFiles(selection.read_stdin())
+        return _in_enclosing_source(Candidate(piped, STDIN, "<stdin>", name, was_named=True), selection)
     is_derived = is_conventional(path.name) or ("." in path.stem and is_variant(path.name) and ".override." not in path.name)
     name = derived_name(path.name, project.name) if is_derived else path.stem
     files = DirectoryFiles(folder, confined=False)

@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from stackd.base.errors import StackdError
+
+
+class SelectionError(StackdError):
+    """Raised for a selection that can't be loaded whatever its files contain. Commands report it as a usage error."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("cli.usage", message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,3 +28,5 @@ class StackSelection:
     environment: str = ""
     suffix: str = ""
     dialect: str | None = None
+    read_stdin: Callable[[], bytes] = field(default=bytes, compare=False)
+    """Returns the content of the path `-`, each time that the stack is loaded."""

@@ -1,4 +1,4 @@
-"""Interfaces that a deployment gets from its caller: the cluster, the user, local files and the containers to take over."""
+"""Interfaces that a deployment gets from its caller: the cluster, the user, the wait and the containers to take over."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Protocol
 
 from stackd.api.control.service import ApplyRequest
 from stackd.api.rpc.method import A, Q, Unary
-from stackd.api.views import PlanView, WarningView
-from stackd.cli.stack_loading import StackFile
+from stackd.api.views import WarningView
+from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.wait.verdict import RolloutExpectation
 
 
@@ -21,7 +21,11 @@ class User(Protocol):
     """The user or program that has asked for the deployment."""
 
     def note(self, text: str) -> None: ...
+    def progress(self, text: str) -> None: ...
     def warn(self, warnings: Sequence[WarningView]) -> None: ...
+
+    def review(self, files: StackLoadResult) -> None:
+        """Show the warnings about the stack files, and the files that were skipped."""
 
     def offer_to_stop(self, question: str) -> None:
         """Raise Refused if the user says no. Continue if nobody can be asked."""
@@ -29,16 +33,10 @@ class User(Protocol):
     def require_consent(self, effects: str) -> None:
         """Raise Refused unless the user agrees."""
 
-    def follow(self, expectation: RolloutExpectation, reverting: str | None) -> None:
+
+class Follow(Protocol):
+    def __call__(self, expectation: RolloutExpectation, reverting: str | None) -> None:
         """Show the rollout until it converges, or raise its failure. `reverting` is the revision that a failure reverts."""
-
-
-class Project(Protocol):
-    """The local files that the stacks mount."""
-
-    def pack(self, file: StackFile) -> StackFile: ...
-    def annotate(self, plan: PlanView) -> PlanView: ...
-    def upload(self) -> None: ...
 
 
 class Takeover(Protocol):

@@ -1,17 +1,20 @@
-"""Deploys loaded stack files: plan, confirm, upload, submit and wait. Nothing is changed before the user has agreed."""
+"""Deploys prepared stacks: push, plan, confirm, upload, submit and wait. No stack changes before the user has agreed."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
 
 from stackd.api.control.service import APPLY, SERVICES, STACKS, ApplyRequest, ApplyResponse, ListRequest, PlanRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.time import Duration
-from stackd.cli.apply.interfaces import Cluster, Project, Takeover, User
+from stackd.cli.apply.build import push_images
+from stackd.cli.apply.interfaces import Cluster, Follow, Takeover, User
 from stackd.cli.apply.planning import request_plan
+from stackd.cli.apply.preparation import PreparedStacks
+from stackd.cli.apply.project_files import ProjectFiles
 from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.stack_loading import StackFile
@@ -37,28 +40,38 @@ class ApplyOptions:
     subject: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Deployment:
-    """One deployment. With `find_takeover`, it takes over the containers that this function finds for the plan."""
+    """One deployment. With `find_takeover`, it takes over the containers that this function finds for the plan.
+
+    `variables` is the environment of the local `docker`, and `is_local` is True if the cluster is reached on this host.
+    """
 
     cluster: Cluster
     user: User
-    project: Project
+    follow: Follow
     options: ApplyOptions
+    variables: Mapping[str, str]
+    is_local: bool
     find_takeover: Callable[[PlanView], Takeover] | None = None
 
-    def run(self, files: Sequence[StackFile]) -> ApplyResponse:
-        """Deploy `files`. Raises Refused if the cluster or the user objects, and the errors of `User.follow`."""
+    def run(self, stacks: PreparedStacks) -> ApplyResponse:
+        """Deploy `stacks`. Raises Refused if the cluster or the user objects, and the errors of `follow`."""
+        push_images(self.cluster, stacks.images, self.variables, self.user)
+        with closing(ProjectFiles(self.cluster, stacks.files, is_local=self.is_local)) as project:
+            return self._deploy(stacks.files, project)
+
+    def _deploy(self, files: Sequence[StackFile], project: ProjectFiles) -> ApplyResponse:
         if self.find_takeover is None:  # containers that are taken over keep their mounts
-            files = tuple(map(self.project.pack, files))
-        plan = self._plan(files)
+            files = tuple(map(project.pack, files))
+        plan = project.annotate(self._plan(files))
         takeover = self.find_takeover(plan) if self.find_takeover else None
         self._report_plan(plan, takeover)
         confirmed = self.options.asks and self._confirm(files, plan, takeover.replaced() if takeover else ())
 
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = self.cluster.call(SERVICES, ListRequest(names=names)).items
-        self.project.upload()
+        project.upload(self.user.progress)
         request = self._request(files, base_version=plan.base_version if confirmed else 0)
         request = takeover.adapt(request) if takeover else request
         with takeover.offering() if takeover else nullcontext():
@@ -76,7 +89,7 @@ class Deployment:
                 fails_fast=self.options.fails_fast,
             )
             with takeover.handing_over() if takeover else nullcontext():
-                self.user.follow(expectation, response.revision if request.reverts else None)
+                self.follow(expectation, response.revision if request.reverts else None)
         return response
 
     def _plan(self, files: Sequence[StackFile]) -> PlanView:
@@ -95,7 +108,7 @@ class Deployment:
         plan = request_plan(self.cluster, request)
         if (refused := refusal_error(plan, files, "apply.refused")) is not None:
             raise refused
-        return self.project.annotate(plan)
+        return plan
 
     def _report_plan(self, plan: PlanView, takeover: Takeover | None) -> None:
         for line in takeover.describe() if takeover else ():

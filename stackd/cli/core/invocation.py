@@ -198,6 +198,11 @@ class Invocation:
         address = host.removeprefix(TCP) or load_context(context, self.environment).managers[0]
         return address if is_token(context) else f"context {context} ({address})"
 
+    def show_progress(self, text: str) -> None:
+        """Print a line that is of use only to a person at a terminal."""
+        if self.live:
+            click.echo(text, err=True)
+
     def note_local_only(self) -> None:
         """Tell the user if the current command ignores the selected remote cluster."""
         if not self.is_local:

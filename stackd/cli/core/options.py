@@ -16,7 +16,7 @@ from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
-from stackd.cli.stack_selection import StackSelection
+from stackd.cli.stack_selection import SelectionError, StackSelection
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -280,8 +280,16 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(command)
     def wrapper(*args: Any, **given: Any) -> Any:
-        chosen = {name: given.pop(name) for name in StackSelection.__slots__}
-        return command(*args, selection=StackSelection(**chosen), **given)
+        from stackd.cli.piped_file import read_stdin  # lazy import: only these commands need the loader
+
+        given.setdefault("read_stdin", functools.cache(read_stdin))
+        selection = StackSelection(**{name: given.pop(name) for name in StackSelection.__slots__})
+        try:
+            return command(*args, selection=selection, **given)
+        except SelectionError as error:
+            ctx = click.get_current_context()
+            hint = "" if selection.paths else f"; use -f, as in `{ctx.command_path} -f .` for this directory"
+            raise click.UsageError(error.message + hint, ctx) from error
 
     for option in reversed(_FILE_OPTIONS):
         wrapper = option(wrapper)

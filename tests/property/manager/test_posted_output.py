@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.service import APPLY, CREATE_SECRET, PLAN, ApplyRequest, FileRequest, PlanRequest
 from stackd.base.errors import StackdError
+from stackd.cli.commands.read_stacks import read_stacks
 from stackd.cli.render.plan import annotate_plan, plan_markdown, public_plan
-from stackd.cli.stack_files import read_stacks
 from stackd.cli.stack_selection import StackSelection
 from stackd.manager.notify.plan_report import comment_text, error_report, plan_report
 from stackd.manager.notify.sender import NotificationSender

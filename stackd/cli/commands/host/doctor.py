@@ -16,11 +16,11 @@ from stackd.api.transport.paths import default_data_dir, socket_path
 from stackd.api.views import NodeView, ProblemView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST
+from stackd.cli.commands.read_stacks import read_stacks
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import list_document, table
-from stackd.cli.stack_files import read_stacks
 from stackd.cli.stack_selection import StackSelection
 from stackd.daemon.doctor.facts import RequiredPort
 

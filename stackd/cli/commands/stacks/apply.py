@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Sequence, Set
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import partial
 
 import click
@@ -18,12 +18,11 @@ from stackd.base.errors import Problem, Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.base.waiting import LOSS_APPROVAL
+from stackd.cli.apply.preparation import prepare
 from stackd.cli.apply.workflow import ApplyOptions, Deployment
 from stackd.cli.ci_job import ci_job
-from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of
-from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.takeover.in_place import InPlaceTakeover
 from stackd.cli.core.confirm import ask, confirm
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -40,7 +39,7 @@ from stackd.cli.core.options import (
 from stackd.cli.render.formats import document, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.problems import problem_lines, sentence
-from stackd.cli.stack_files import read_stacks_and_warnings
+from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.stack_selection import StackSelection
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
@@ -128,15 +127,20 @@ def apply(
         author=job.actor,
         subject=job.subject,
     )
-    files, file_warnings = read_stacks_and_warnings(selection, invocation.environment, builds=build)
-    files, images = build_images(invocation, files) if build else (files, ())
-    started, stacks = time.monotonic(), {file.spec.name for file in files}
+    terminal = _Terminal(invocation)
+    prepared = prepare(selection, invocation.environment, terminal, builds=build)
+    started, stacks = time.monotonic(), {file.spec.name for file in prepared.files}
     with invocation.daemon() as daemon:
-        push_images(invocation, daemon, images)
-        terminal = _Terminal(invocation, daemon, timeout, warnings=list(map(_as_view, file_warnings)))
-        takeover = partial(InPlaceTakeover, invocation, daemon, files, detach=detach) if in_place else None
-        response = Deployment(daemon, terminal, ProjectFiles(invocation, daemon, files), options, takeover).run(files)
-        urls = () if detach else terminal.inspect(stacks)
+        response = Deployment(
+            cluster=daemon,
+            user=terminal,
+            follow=partial(_follow, invocation, daemon, timeout),
+            options=options,
+            variables=invocation.environment,
+            is_local=invocation.is_local,
+            find_takeover=partial(InPlaceTakeover, invocation, daemon, prepared.files, detach=detach) if in_place else None,
+        ).run(prepared)
+        urls = () if detach else terminal.inspect(daemon, stacks)
         previews = previews_of(daemon, stacks) if preview else ()
     _print_result(
         invocation, response, previews, urls, terminal.warnings, waited=None if detach else time.monotonic() - started
@@ -148,12 +152,18 @@ class _Terminal:
     """The `User` of a deployment on the command line. `warnings` collects those that were printed, for the JSON result."""
 
     invocation: Invocation
-    daemon: Daemon
-    timeout: Duration
-    warnings: list[WarningView]
+    warnings: list[WarningView] = field(default_factory=list)
 
     def note(self, text: str) -> None:
         click.echo(text, err=True)
+
+    def progress(self, text: str) -> None:
+        self.invocation.show_progress(text)
+
+    def review(self, files: StackLoadResult) -> None:
+        self.warnings.extend(map(_as_view, files.warnings))
+        for line in files.notes():
+            self.note(line)
 
     def warn(self, warnings: Sequence[WarningView]) -> None:
         self.warnings.extend(warnings)
@@ -169,15 +179,11 @@ class _Terminal:
         if not ask(self.invocation, f"{effects} Continue?"):
             raise Refused("apply.declined", "nothing was changed")
 
-    def follow(self, expectation: RolloutExpectation, reverting: str | None) -> None:
-        may_revert = None if reverting is None else (lambda one: one.id == reverting)
-        wait_for(self.daemon, create_display(self.invocation), expectation, self.timeout, may_revert)
-
-    def inspect(self, stacks: Set[str]) -> Sequence[UrlView]:
+    def inspect(self, daemon: Daemon, stacks: Set[str]) -> Sequence[UrlView]:
         """Return the URLs of converged stacks. Print why they may still not work, and the removals that wait for approval."""
-        urls = fetch_urls(self.daemon, stacks, self.warnings.append)
+        urls = fetch_urls(daemon, stacks, self.warnings.append)
         with contextlib.suppress(StackdError):  # the deployment has succeeded
-            status = self.daemon.call(STATUS, Empty())
+            status = daemon.call(STATUS, Empty())
             for problem in deployment_warnings(status, stacks, urls):
                 self.warnings.append(WarningView(message=sentence(problem), hint=problem.next))
                 self.note(problem_lines(problem, self.invocation.now()))
@@ -186,6 +192,13 @@ class _Terminal:
                 hints = [LOSS_APPROVAL.hint(one.name) for one in status.sources if one.held_prune]
                 self.warn([WarningView(message=message, hint="; ".join(hints) or "ask an admin to approve it")])
         return urls
+
+
+def _follow(
+    invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation, reverting: str | None
+) -> None:
+    may_revert = None if reverting is None else (lambda one: one.id == reverting)
+    wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
 
 
 def _as_view(problem: Problem) -> WarningView:

@@ -20,6 +20,7 @@ from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, SWARM_DIAL
 from stackd.spec.nodes import Scalar
 from stackd.spec.problems import Problems
 from stackd.spec.render import as_stack_file, render
+from stackd.spec.report import format_summarized
 from stackd.spec.stack import MountType
 from stackd.spec.value import EXTENSION
 from stackd.spec.yaml_writer import yaml_text
@@ -42,7 +43,9 @@ def config(ctx: click.Context, invocation: Invocation, selection: StackSelection
     """
     if ctx.invoked_subcommand is not None:
         return
-    loaded = read_merged_document(selection, invocation.environment)
+    loaded, warnings = read_merged_document(selection, invocation.environment)
+    if warnings:
+        click.echo(format_summarized(warnings), err=True)
     _check_folder(loaded.around.files.directory or "")
     match invocation.output:
         case "docker":

@@ -5,6 +5,7 @@ and update logic.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -20,9 +21,10 @@ from stackd.api.views import PlanView, WarningView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.apply.planning import request_plan
+from stackd.cli.apply.project_files import ProjectFiles
+from stackd.cli.commands.read_stacks import read_stacks
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
 from stackd.cli.commands.stacks.preview import preview_option
-from stackd.cli.commands.stacks.project_files import ProjectFiles
 from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, request_source_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
@@ -41,7 +43,7 @@ from stackd.cli.render.formats import document
 from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
 from stackd.cli.render.rebuild import rebuild_text
-from stackd.cli.stack_files import StackFile, read_stacks
+from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_selection import StackSelection
 
 
@@ -133,8 +135,8 @@ def plan(
     )
     if found is None:
         files = read_stacks(selection, invocation.environment)
-        with invocation.daemon() as daemon:
-            project, committed = ProjectFiles(invocation, daemon, files), _stacks_from_git(daemon, files, from_git)
+        with invocation.daemon() as daemon, closing(ProjectFiles(daemon, files, is_local=invocation.is_local)) as project:
+            committed = _stacks_from_git(daemon, files, from_git)
             files = [one if in_place or one.spec.name in committed else project.pack(one) for one in files]
             request = PlanRequest(
                 stacks=as_committed(files, committed),

@@ -11,12 +11,12 @@ import msgspec
 
 from stackd.base.errors import NotFound
 from stackd.cli.commands.takeover.compose_file import with_original_compose_file
-from stackd.cli.commands.takeover.docker_cli import DockerCli
 from stackd.cli.commands.takeover.import_repo import repo
 from stackd.cli.commands.takeover.write_files import write_stacks
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
+from stackd.cli.docker_cli import DockerCli
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.takeover import container_types, swarm_types
 from stackd.takeover.compose import import_project

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse, ListRequest
+from stackd.cli.commands.read_stacks import read_stacks
 from stackd.cli.core.docker_run_hint import stack_file_hint
-from stackd.cli.stack_files import read_stacks
 from stackd.cli.stack_selection import StackSelection
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service, a_service_plan

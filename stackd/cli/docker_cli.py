@@ -1,7 +1,7 @@
-"""Read-only queries through the `docker` CLI, which supports the user's Docker contexts, certificates and SSH hosts.
+"""Runs the `docker` CLI, which supports the user's Docker contexts, certificates and SSH hosts.
 
 The daemon's client library (`agent.executor.docker.engine.client`) supports none of these, and takes longer to import than
-these queries take to run.
+these commands take to run.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, BinaryIO
 
 from stackd.base.errors import NotFound, StackdError
 
@@ -78,6 +78,25 @@ class DockerCli:
             raise NotFound("cli.docker.missing", "docker command not found", hint=hint) from None
         except subprocess.TimeoutExpired:
             raise StackdError("cli.docker.failed", f"docker timed out after {TIMEOUT_SECONDS} s") from None
+
+
+def export_from_docker(environment: Mapping[str, str], image: str, file: BinaryIO) -> None:
+    """Write the archive of `docker save` to `file`. Raises NotFound."""
+    hint = "run `stackd image ls` or `docker image ls` to list images, or use `stackd image push --file ARCHIVE`"
+    try:
+        done = subprocess.run(
+            ["docker", "save", "--", image],
+            stdin=subprocess.DEVNULL,
+            stdout=file,
+            stderr=subprocess.PIPE,
+            check=False,
+            env=dict(environment),
+        )
+    except FileNotFoundError:
+        raise NotFound("image.unknown", f'image "{image}" not found on this node', hint=hint) from None
+    if done.returncode:
+        message = " ".join(done.stderr.decode(errors="replace").split())
+        raise NotFound("image.unknown", f"image not found on this node or in Docker Engine: {message}", hint=hint)
 
 
 def _docker_error(stderr: bytes) -> StackdError:

@@ -13,20 +13,19 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-import click
 import msgspec
 
 from stackd.api.control.images import PUSH_IMAGES, PUSHED_IMAGES, PushImagesRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
-from stackd.cli.commands.images.push import export_from_docker, upload_file
-from stackd.cli.commands.takeover.docker_cli import DockerCli
-from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.stack_files import StackFile
+from stackd.cli.apply.interfaces import Cluster, User
+from stackd.cli.apply.uploads import upload_file
+from stackd.cli.docker_cli import DockerCli, export_from_docker
+from stackd.cli.stack_loading import StackFile
 from stackd.images.reference import normalize_image_name
 from stackd.spec.document import BuildDocument
 from stackd.spec.stack import CONTAINER, ServiceSpec
@@ -39,7 +38,9 @@ _WITHOUT_EFFECT = frozenset({"tags", "cache_to"})
 _REMOTE_CONTEXT = re.compile(r"[a-z]+://|git@")
 
 
-def build_images(invocation: Invocation, files: Sequence[StackFile]) -> tuple[tuple[StackFile, ...], tuple[str, ...]]:
+def build_images(
+    files: Sequence[StackFile], variables: Mapping[str, str], user: User
+) -> tuple[tuple[StackFile, ...], tuple[str, ...]]:
     """Build the image of each service with a `build` section. Return the stacks with the new image names, and those names."""
     for file in files:
         for name, build in file.loaded.builds.items():
@@ -52,22 +53,24 @@ def build_images(invocation: Invocation, files: Sequence[StackFile]) -> tuple[tu
                 )
     built = []
     for file in files:
-        services = tuple(_built(invocation, file, one) if one.name in file.loaded.builds else one for one in file.spec.services)
+        services = tuple(
+            _built(file, one, variables, user) if one.name in file.loaded.builds else one for one in file.spec.services
+        )
         built.append(replace(file, loaded=replace(file.loaded, spec=msgspec.structs.replace(file.spec, services=services))))
     names = (one.task.container.image for file in built for one in file.spec.services if one.name in file.loaded.builds)
     return tuple(built), tuple(dict.fromkeys(names))
 
 
-def push_images(invocation: Invocation, daemon: Daemon, images: Sequence[str]) -> None:
+def push_images(cluster: Cluster, images: Sequence[str], variables: Mapping[str, str], user: User) -> None:
     """Push the built `images` to the cluster, except those that it already has."""
-    pushed = {normalize_image_name(one.name) for one in daemon.call(PUSHED_IMAGES, Empty()).items} if images else set()
+    pushed = {normalize_image_name(one.name) for one in cluster.call(PUSHED_IMAGES, Empty()).items} if images else set()
     for image in images:
         if normalize_image_name(image) not in pushed:
-            click.echo(f"Pushing {image}", err=True)
+            user.note(f"Pushing {image}")
             with tempfile.TemporaryFile() as archive:
-                export_from_docker(invocation, image, archive)
+                export_from_docker(variables, image, archive)
                 archive.seek(0)
-                daemon.call(PUSH_IMAGES, PushImagesRequest(content=upload_file(invocation, daemon, archive), name=""))
+                cluster.call(PUSH_IMAGES, PushImagesRequest(content=upload_file(cluster, archive, user.progress), name=""))
 
 
 def build_options(build: BuildDocument, platform: str) -> Iterator[str]:
@@ -80,10 +83,12 @@ def build_options(build: BuildDocument, platform: str) -> Iterator[str]:
     yield from (f"--{option}={value}" for option, value in single.items() if value)
 
 
-def _built(invocation: Invocation, file: StackFile, service: ServiceSpec) -> ServiceSpec:
+def _built(file: StackFile, service: ServiceSpec, variables: Mapping[str, str], user: User) -> ServiceSpec:
     container, build = service.task.container, file.loaded.builds[service.name]
-    image_id = _run_build(invocation, f"{file.spec.name}_{service.name}", build, file.folder, container.platform)
-    docker = DockerCli(invocation.environment)
+    name = f"{file.spec.name}_{service.name}"
+    user.note(f"Building {name}")
+    image_id = _run_build(variables, name, build, file.folder, container.platform)
+    docker = DockerCli(variables)
     (details,) = docker.inspect("image", [image_id])
     content = {key: details.get(key) for key in ("Architecture", "Os", "RootFS")}
     content["Config"] = {key: value for key, value in details["Config"].items() if key != "Image"}  # the ID of the parent
@@ -95,21 +100,18 @@ def _built(invocation: Invocation, file: StackFile, service: ServiceSpec) -> Ser
     return msgspec.structs.replace(service, task=task)
 
 
-def _run_build(invocation: Invocation, service: str, build: BuildDocument, folder: str, platform: str) -> str:
+def _run_build(variables: Mapping[str, str], service: str, build: BuildDocument, folder: str, platform: str) -> str:
     """Run `docker build`, with its output on stderr, and return the image's ID."""
     is_remote = _REMOTE_CONTEXT.match(build.context)
     context = build.context if is_remote else os.path.abspath(os.path.join(folder, os.path.expanduser(build.context)))
     dockerfile = (
         [f"--file={build.dockerfile if is_remote else os.path.join(context, build.dockerfile)}"] if build.dockerfile else []
     )
-    click.echo(f"Building {service}", err=True)
     with tempfile.TemporaryDirectory() as scratch:
         id_file = Path(scratch, "id")
         command = ["docker", "build", f"--iidfile={id_file}", *dockerfile, *build_options(build, platform), "--", context]
         try:
-            done = subprocess.run(
-                command, stdin=subprocess.DEVNULL, stdout=sys.__stderr__, env=dict(invocation.environment), check=False
-            )
+            done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.__stderr__, env=dict(variables), check=False)
         except FileNotFoundError:
             hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"
             raise NotFound("cli.docker.missing", f"cannot build {service}: docker command not found", hint=hint) from None

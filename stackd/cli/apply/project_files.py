@@ -8,12 +8,12 @@ from __future__ import annotations
 import hashlib
 import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 
-import click
 from msgspec import structs
 
 from stackd.api.node import LOCAL_NODE
@@ -21,9 +21,9 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, WarningView
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
-from stackd.cli.commands.images.push import upload_file
-from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.stack_files import StackFile
+from stackd.cli.apply.interfaces import Cluster
+from stackd.cli.apply.uploads import upload_file
+from stackd.cli.stack_loading import StackFile
 from stackd.content.uploads import pack_upload
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.persistent_volumes import host_folders
@@ -36,10 +36,11 @@ from stackd.spec.stack import Mount, MountType, ServiceSpec
 
 
 class ProjectFiles:
-    """The local files that the stacks of one command mount. The archives last until the command ends."""
+    """The local files that the stacks of one command mount. The archives last until `close`."""
 
-    def __init__(self, invocation: Invocation, daemon: Daemon, files: Sequence[StackFile]) -> None:
-        self._invocation, self._daemon = invocation, daemon
+    def __init__(self, cluster: Cluster, files: Sequence[StackFile], *, is_local: bool) -> None:
+        self._cluster, self._is_local = cluster, is_local
+        self._resources = ExitStack()
         mounts = (mount for file in files for service in file.spec.services for mount in service.task.container.mounts)
         self._written = {os.path.realpath(one.source) for one in mounts if one.type is MountType.BIND and not one.read_only} - {
             "/"
@@ -60,11 +61,14 @@ class ProjectFiles:
         """Add the uploads to a plan, and a warning for each mount that stays behind."""
         return structs.replace(plan, uploads=tuple(self._uploads), warnings=(*plan.warnings, *self._warnings))
 
-    def upload(self) -> None:
+    def upload(self, progress: Callable[[str], None]) -> None:
         """Send the archives that the leader doesn't have yet."""
         for path in self._archives:
             with path.open("rb") as archive:
-                upload_file(self._invocation, self._daemon, archive)
+                upload_file(self._cluster, archive, progress)
+
+    def close(self) -> None:
+        self._resources.close()
 
     def _service(self, service: ServiceSpec, folder: str, packed: dict[str, Packed | None]) -> ServiceSpec:
         def travelling(mount: Mount) -> Mount:
@@ -112,11 +116,11 @@ class ProjectFiles:
 
     @cached_property
     def _directory(self) -> Path:
-        return Path(click.get_current_context().with_resource(tempfile.TemporaryDirectory(prefix="stackd-")))
+        return Path(self._resources.enter_context(tempfile.TemporaryDirectory(prefix="stackd-")))
 
     @cached_property
     def _local_node(self) -> str:
-        return self._daemon.call(LOCAL_NODE, Empty()).node_id if self._invocation.is_local else ""
+        return self._cluster.call(LOCAL_NODE, Empty()).node_id if self._is_local else ""
 
 
 def _relative_sources(file: StackFile) -> list[str]:
