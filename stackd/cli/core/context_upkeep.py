@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from stackd.api.transport.contexts import Context, lifetime, read_context, store_context
+from stackd.api.views import WarningView
 from stackd.base.errors import StackdError
 from stackd.base.formatting import describe_expiry
 from stackd.base.time import Instant
@@ -20,17 +21,18 @@ FORMER_ADDRESSES_MAX = 5
 """Most unadvertised addresses that a context keeps. A user behind NAT or a tunnel may have entered them."""
 
 
-def expiry_warning(context: Context, now: Instant, *, is_token: bool) -> str:
-    """Return a warning if the context's certificate or its root expires soon, or ""."""
+def expiry_warning(context: Context, now: Instant, *, is_token: bool) -> WarningView | None:
+    """Return a warning if the context's certificate or its root expires soon."""
     certificate, root_until = context.certificate.encode(), roots_expiry(context.roots.encode())
     until = read_certificate(certificate).not_after if certificate else root_until
     if until >= root_until:
         what = f"the root certificate in {_describe(context, is_token)} {describe_expiry(root_until, now)}"
         hint = "ask a cluster admin to run `stackd cluster ca rotate`, and then for a new one"
-        return _warning(what, hint) if root_until - now < NOTICE_NS else ""
+        return WarningView(message=what, hint=hint) if root_until - now < NOTICE_NS else None
     if not is_expiry_near(until, lifetime(certificate), now):
-        return ""
-    return _warning(f"{_describe(context, is_token)} {describe_expiry(until, now)}", _renewal_hint(context, is_token))
+        return None
+    what = f"{_describe(context, is_token)} {describe_expiry(until, now)}"
+    return WarningView(message=what, hint=_renewal_hint(context, is_token))
 
 
 def merged_managers(known: Sequence[str], advertised: Sequence[str], reached: str) -> tuple[str, ...]:
@@ -40,19 +42,19 @@ def merged_managers(known: Sequence[str], advertised: Sequence[str], reached: st
     return tuple(dict.fromkeys((*first, *(one for one in known if one in advertised), *advertised, *former)))
 
 
-def follow_managers(context: Context, path: Path | None, advertised: Sequence[str], reached: str) -> str:
-    """Write changed manager addresses to the context's file. Return a warning if it lacks some and can't be written, or "".
+def follow_managers(context: Context, path: Path | None, advertised: Sequence[str], reached: str) -> WarningView | None:
+    """Write changed manager addresses to the context's file. Return a warning if it lacks some and can't be written.
 
     A context without a key is never written, because it is usually committed to git.
     """
     managers = merged_managers(context.managers, advertised, reached)
     if managers == context.managers or (path is not None and context.key and _store(path, context, managers)):
-        return ""
+        return None
     missing = [one for one in advertised if one not in context.managers]
     if not missing or reached not in advertised:  # behind NAT, the advertised addresses are of no use
-        return ""
+        return None
     what = f"{_describe(context, path is None)} lacks the managers at {', '.join(missing)}, and fails once the others are gone"
-    return _warning(what, _renewal_hint(context, path is None))
+    return WarningView(message=what, hint=_renewal_hint(context, path is None))
 
 
 def _store(path: Path, context: Context, managers: tuple[str, ...]) -> bool:
@@ -79,7 +81,3 @@ def _renewal_hint(context: Context, is_token: bool) -> str:
 
 def _describe(context: Context, is_token: bool) -> str:
     return f"the {'token' if is_token else 'context'} of user {context.name}"
-
-
-def _warning(what: str, hint: str) -> str:
-    return f"warning: {what}\n  hint: {hint}"

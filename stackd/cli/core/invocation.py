@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from stackd.api.transport.contexts import Context
     from stackd.api.transport.mtls import TlsMaterial
     from stackd.api.transport.oidc_login import OidcSession
+    from stackd.api.views import WarningView
 
 
 class Daemon(Protocol):
@@ -75,7 +76,8 @@ class Invocation:
     _destinations: dict[tuple[str, str], Destination] = field(default_factory=dict, init=False)
     _session: OidcSession | None = field(default=None, init=False)
     _remote: tuple[Context, Daemon] | None = field(default=None, init=False)
-    _warnings: set[str] = field(default_factory=set, init=False)
+    warnings: list[WarningView] = field(default_factory=list, init=False)
+    """The warnings about the context that have been printed."""
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:
@@ -168,10 +170,10 @@ class Invocation:
         if isinstance(client, Client) and client.managers:
             self._warn_once(follow_managers(context, self.context_file(), client.managers, client.peer))
 
-    def _warn_once(self, warning: str) -> None:
-        if warning and warning not in self._warnings:
-            self._warnings.add(warning)
-            click.echo(warning, err=True)
+    def _warn_once(self, warning: WarningView | None) -> None:
+        if warning and warning not in self.warnings:
+            self.warnings.append(warning)
+            click.echo(f"warning: {warning.message}\n  hint: {warning.hint}", err=True)
 
     @property
     def destination(self) -> Destination:

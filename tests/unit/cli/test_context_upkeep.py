@@ -23,15 +23,14 @@ def a_context(days=90):
 def test_the_warning_starts_thirty_days_ahead_or_in_the_last_third(days, last_quiet_day):
     context, then = a_context(days), NOW + last_quiet_day * DAY
     assert not expiry_warning(context, then, is_token=True)
-    assert f"user add ci --role deployer --expiry {days * 24}h --token`" in expiry_warning(
-        context, then + SECOND, is_token=True
-    )
+    warning = expiry_warning(context, then + SECOND, is_token=True)
+    assert f"user add ci --role deployer --expiry {days * 24}h --token`" in warning.hint
 
 
 @pytest.mark.parametrize("context", [a_context(10_000), replace(a_context(), certificate="", key="", audience="c")])
 def test_a_context_that_ends_with_its_root_asks_for_a_rotation(context):
     assert not expiry_warning(context, NOW, is_token=False)
-    assert "ca rotate" in expiry_warning(context, NOW + ROOT_LIFE_NS - DAY, is_token=False)
+    assert "ca rotate" in expiry_warning(context, NOW + ROOT_LIFE_NS - DAY, is_token=False).hint
 
 
 @pytest.mark.parametrize(
@@ -52,5 +51,5 @@ def test_a_file_that_is_read_only_or_was_replaced_is_left_alone(tmp_path):
     store_context(path := tmp_path / "ci.json", context := a_context())
     assert not follow_managers(a_context(), path, ("a", "b"), "a")
     path.chmod(0o400)
-    assert "lacks the managers at b" in follow_managers(context, path, ("a", "b"), "a")
+    assert "lacks the managers at b" in follow_managers(context, path, ("a", "b"), "a").message
     assert read_context(path) == context

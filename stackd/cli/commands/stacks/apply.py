@@ -142,9 +142,8 @@ def apply(
         ).run(prepared)
         urls = () if detach else terminal.inspect(daemon, stacks)
         previews = previews_of(daemon, stacks) if preview else ()
-    _print_result(
-        invocation, response, previews, urls, terminal.warnings, waited=None if detach else time.monotonic() - started
-    )
+    warnings = (*terminal.warnings, *invocation.warnings)
+    _print_result(invocation, response, previews, urls, warnings, waited=None if detach else time.monotonic() - started)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,14 @@ from msgspec import structs
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.api.control.urls import URLS, Urls, UrlView
+from stackd.api.transport.contexts import Context, encode_token
 from stackd.api.views import ProblemView, ViolationView, WarningView
 from stackd.base.errors import Refused, StackdError
-from tests.support.fakes.cli_runner import CliRunner
+from stackd.base.time import DAY
+from stackd.engine.state.values import UserRole
+from stackd.security.authority import CertificateAuthority
+from stackd.security.identity import NodeKey, UserIdentity
+from tests.support.fakes.cli_runner import NOW, CliRunner
 from tests.support.fakes.control_service import (
     a_plan,
     a_revision,
@@ -204,6 +209,18 @@ def test_json_result_has_each_warning_that_was_printed(stackd: CliRunner, shop: 
     assert of_file.startswith(f"{shop}:5:5: ")
     assert others == [planned.message, both.message, late.message, closed.what, "the removal of blog is waiting for approval"]
     assert all(ended.err.count(message) == 1 for message in others)
+
+
+def test_json_result_has_the_warning_of_a_token_that_expires_soon(stackd: CliRunner, shop: str) -> None:
+    issued = NOW - 80 * DAY
+    authority, key = CertificateAuthority.create(issued), NodeKey.create()
+    pem = authority.issue(key.request(), UserIdentity("ci", UserRole.DEPLOYER, "c"), issued, 90 * DAY)
+    material = {"certificate": pem.decode(), "key": key.pem().decode(), "roots": authority.root.pem.decode()}
+    stackd.environment = {"STACKD_CONTEXT": encode_token(Context(name="ci", role="deployer", managers=("a:2377",), **material))}
+    ended = stackd("apply", "-f", shop, "-o", "json")
+    (warning,) = json.loads(ended.out)["warnings"]
+    assert warning["message"].startswith("the token of user ci ")
+    assert f"warning: {warning['message']}\n  hint: {warning['hint']}" in ended.err
 
 
 def test_non_interactive_apply_refuses_removals_without_yes(stackd: CliRunner, shop: str) -> None:
