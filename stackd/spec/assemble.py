@@ -50,7 +50,7 @@ many services extend could exhaust memory.
 MAX_ENV_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's env files, counting each use separately."""
 
-_CONFLICT_HINT = "rename one of the two definitions, or set `env_file: compose` to merge them as Compose does"
+_CONFLICT_HINT = "rename one of the two definitions, or set `dialect: compose` to merge them as Compose does"
 
 Parse = Callable[[bytes, str, Problems], Node]
 

@@ -59,7 +59,7 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
         _check(number, name, value or "")
         if warning := _without_equals(name) if value is None else literal_value_warning(value):
             message, hint = warning
-            hint += "" if value is None else ", or, for a stack, set `env_file: compose` in .stackd.yaml or x-stackd"
+            hint += "" if value is None else ", or, for a Compose file, set `dialect: compose` in .stackd.yaml or x-stackd"
             problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
         warn_of_lookalike(name, value or "", position, problems)
         if value is not None or name in environment:

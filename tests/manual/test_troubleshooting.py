@@ -31,8 +31,7 @@ def test_the_commands_show_the_cause_of_each_symptom(tmp_path):
         type_until(user, PAGE["A task keeps restarting"].command(0), "task: non-zero exit (3)")
         assert "no such table" in user.follow(PAGE["A task keeps restarting"], 1)
         assert "--source" not in user.type("stackd rollback", code=3)
-        assert "Rollback of shop to release" in user.type(PAGE.quoted("stackd rollback") + " --dry-run")
-        user.type(PAGE.quoted("stackd service rollback"))
+        assert "Rollback of shop to release" in user.type(PAGE.quoted("stackd rollback"))
         assert task_ids(user)
 
         apply(web_stack(image="localhost:5000/typo:1"))

@@ -27,6 +27,9 @@ INSTEAD = {
 NOT_MOVING = re.compile(r"(?<![\w.-])(held|holds? (up|back)|awaiting|awaits|blocked|stuck|frozen|deferred)(?![\w-])", re.I)
 """Words for which text for people says "waiting"."""
 
+OLDER_SPELLING = re.compile(r"cluster ca users?\b|stackd (service logs|stack deploy|swarm)\b|env_file: compose")
+"""Spellings that keep working, but appear only in the reference and in their own help."""
+
 QUESTION = re.compile(r"(What|Whether|Who|Why|Where|How|Which) ")
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
@@ -68,6 +71,14 @@ def test_messages_and_the_dashboard_have_one_word_for_waiting():
     texts = [text for path, module in modules().items() if path.parts[0] != "simulation" for text in messages(module)]
     texts += [text for path in PACKAGE.rglob("*.js") for text in re.findall(r"'(.*?)'", path.read_text()) if " " in text]
     assert list(filter(NOT_MOVING.search, texts)) == []
+
+
+def test_guides_examples_and_hints_have_no_older_spelling():
+    patterns = ("README.md", "docs/getting-started/*.md", "docs/guides/*.md", "docs/operations/*.md", "examples/**/*.md")
+    pages = [PACKAGE / "cli/errors.md", *(path for pattern in patterns for path in PACKAGE.parent.glob(pattern))]
+    hints = [text for module in modules().values() for text in messages(module) if "`" in text]
+    lines = [line for path in pages for line in path.read_text().splitlines()]
+    assert list(filter(OLDER_SPELLING.search, (*hints, *lines))) == []
 
 
 @pytest.mark.parametrize("source", ["class BackupDesk: ...", "def heed_networks(): ...", '"""Whether it runs."""'])

@@ -28,7 +28,9 @@ user.add_command(
     params=[one for one in ca.user.params if one.name != "remove"],
     epilog=example(
         "stackd user add ann --role deployer --out ann.json",
-        "stackd user add ci --role deployer --stacks 'shop,shop-pr-*' --token",
+        "stackd user add ci --role deployer --stacks 'shop,shop-pr-*' --token --expiry 720h",
+        "stackd user add ci --role deployer --stacks shop --issuer https://gitlab.com --claim project_id=4711",
+        "stackd user add ann --role deployer --docker-certs ~/.docker",
     ),
 )
 @click.pass_context

@@ -26,7 +26,7 @@ def pause_service(draft: Draft, dirty: Dirty, given: PauseService) -> Applied:
     check_not_stopped(service, "resume" if given.resume else "pause")
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version or rollout.state not in (*ACTIVE, *PAUSED):
-        hint = f"run `stackd service rollback {service.name}` to undo the last change"
+        hint = f"run `stackd why {service.name}` to see its state"
         raise Refusal("service.pause.none", f"no rollout of {service.name} is in progress", hint)
     is_paused = rollout.state in PAUSED
     has_canary = unfinished_canary(draft, service) is not None
