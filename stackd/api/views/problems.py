@@ -20,6 +20,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `evidence`: what a task printed: the end of its log, then the output of its failing health check.
     - `task`: the name of that task. `exit_code` and `failed_check` are its own, and `memory_limit_bytes` is the limit at which
       it ran out of memory. `follows_update`: it began to fail soon after an update, so a rollback may help.
+    - `rolls_back_stack`: the way back is the rollback of the stack, and not of the service alone.
     - `effect`: what still works and what doesn't. `next` is the suggested action.
     - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
     - `source`: the git source that the subject is deployed from, if any.
@@ -48,6 +49,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     failed_check: str = ""
     memory_limit_bytes: int = 0
     follows_update: bool = False
+    rolls_back_stack: bool = False
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -16,7 +16,7 @@ from stackd.engine.state.view import View
 from stackd.ingress.desired_state import CANARY_HEADER
 from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.ingress.canary_verdict import describe_counts
-from stackd.manager.views.hints import rollback_command
+from stackd.manager.views.hints import rollback_command, rolls_back_stack
 from stackd.manager.views.revisions import revision_label
 
 CANARY = "canary"
@@ -70,6 +70,7 @@ def canary_problem(view: View, service: Service) -> ProblemView | None:
         what=f"the canary of {service.name} is waiting for a decision",
         why=describe_verdict(canary),
         next=f"{trial}run `stackd service resume {service.name}` to continue, or `{rollback_command(view, service)}` to abort",
+        rolls_back_stack=rolls_back_stack(view, service),
         revision=revision_label(view, service.revision),
         effect="the old tasks keep running",
         source=source_of(view, service.stack),

@@ -125,15 +125,26 @@ def undo_drift_step(view: View, name: str) -> str:
 
 def rollback_command(view: View, service: Service) -> str:
     """Return the command that undoes a service's last change: the rollback of its stack, if a release has made that change."""
-    source, history = source_of(view, service.stack), view.stored_releases(service.stack)
+    source = source_of(view, service.stack)
+    if rolls_back_stack(view, service):
+        return f"stackd rollback {service.stack}"
+    if _is_changed_by_hand(view, service) or not source:
+        return f"stackd service rollback {service.name}" + (" --override" if source else "")
+    return "stackd rollback" + (f" --source {source}" if len(view.sources) > 1 else "")
+
+
+def rolls_back_stack(view: View, service: Service) -> bool:
+    """Return True if the rollback of its stack is the way to undo a service's last change."""
+    history = view.stored_releases(service.stack)
+    if not history or _is_changed_by_hand(view, service):
+        return False
+    return bool(source_of(view, service.stack)) or any(rollback_targets(view, history))
+
+
+def _is_changed_by_hand(view: View, service: Service) -> bool:
     revision, rollout = view.revisions.get(service.revision), view.rollouts.get(service.id)
     has_converged = revision is not None and revision.state is RevisionState.CONVERGED
-    is_by_hand = service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at)
-    if is_by_hand or not (source or any(rollback_targets(view, history))):
-        return f"stackd service rollback {service.name}" + (" --override" if source else "")
-    if history:
-        return f"stackd rollback {service.stack}"
-    return "stackd rollback" + (f" --source {source}" if len(view.sources) > 1 else "")
+    return bool(service.override or (has_converged and revision and rollout and revision.finished_at < rollout.started_at))
 
 
 def retry_command(source: str, hold: StackHold) -> str:

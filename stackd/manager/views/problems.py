@@ -52,6 +52,7 @@ from stackd.manager.views.hints import (
     format_advice,
     retry_command,
     rollback_command,
+    rolls_back_stack,
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
@@ -156,6 +157,7 @@ def service_problem(
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
         follows_update=_follows_update(view, service, trouble),
+        rolls_back_stack=rolls_back_stack(view, service),
         expected=trouble.health == PROGRESSING and not needs_action,  # a user has paused the update
     )
     return with_evidence(view, problem, _telling_task(view, service, trouble))

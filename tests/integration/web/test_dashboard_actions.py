@@ -212,6 +212,16 @@ def test_service_actions_do_what_their_plans_say(team, user):
     team.act(WEB, "Resume", "1 started, 1 stopped", lambda web: web.rollout.state != "paused")
 
 
+def test_button_of_a_problem_rolls_back_the_stack_as_its_hint_does(team):
+    team.push({"shop.yaml": stack_file("app:3", 2)})
+    team.node.converged("shop_web")
+    team.push({"shop.yaml": stack_file("app:4", 2, delay="60s")})
+    team.cli("service", "pause", "shop_web")
+    team.become("limited")
+    team.act("stack/shop", "Roll back…", "app:4 -> app:3", lambda web: web.image == "app:3" and web.converged)
+    assert team.node.status().sources[0].held_stacks == ("shop",)
+
+
 def test_limited_deployer_rolls_a_stack_back_to_a_release_and_retries(team):
     team.release("app:5")
     number = team.call(RELEASES, ReleasesRequest(stack="shop")).items[0].number

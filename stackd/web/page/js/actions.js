@@ -53,8 +53,8 @@ const ACTIONS = {
   release: {
     label: 'Deploy this release',
     role: 'deployer',
-    cli: ({ stack, id }) => `stackd rollback ${stack} --to ${id}`,
-    title: ({ stack, id }) => `Return ${stack} to release ${id}?`,
+    cli: ({ stack, id }) => `stackd rollback ${stack}${id ? ` --to ${id}` : ''}`,
+    title: ({ stack, id }) => `Return ${stack} to ${id ? `release ${id}` : 'its last working release'}?`,
     note: 'The data in volumes is not rolled back.',
   },
   restart: {

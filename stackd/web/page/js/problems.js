@@ -102,6 +102,8 @@ export function problemCard(problem, inServiceView = false) {
   const awaited = problem.kind === 'approval' && source && (revisionOf(source.awaits, source.after) ?? { commit: source.awaits });
   const severity = severityOf(problem);
   const actions = problem.kind === 'failing' && !problem.follows_update ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
+  const button = (name) =>
+    name === 'rollback' && problem.rolls_back_stack ? actionButton('release', { stack: problem.stack }, 'Roll back…') : actionButton(name, params);
   return h(
     'article.problem.' + severity,
     { key: `${problem.kind} ${problem.subject} ${problem.what}` },
@@ -138,7 +140,7 @@ export function problemCard(problem, inServiceView = false) {
         {},
         service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
         service && !inServiceView && whyButton(service.name),
-        actions.map((name) => actionButton(name, params)),
+        actions.map(button),
         problem.next && h('span.muted.hint', {}, withCode(problem.next)),
       ),
     ),
