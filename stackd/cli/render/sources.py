@@ -53,8 +53,9 @@ def _state_label(source: SourceView) -> str:
     state = source.standing or source.state
     if state in _WAITING_STATES:
         return _WAITING_STATES[state].state
-    if state == "waiting" and (reasons := [_WAIT_REASONS[one.reason] for one in source.waits if one.reason in _WAIT_REASONS]):
-        return f"waiting for {reasons[0]}"
+    reason = "promotion" if source.promotion else next((one.reason for one in source.waits), "")
+    if state == "waiting" and reason in _WAIT_REASONS:
+        return f"waiting for {_WAIT_REASONS[reason]}"
     return state.replace("_", " ").replace("-", " ")
 
 
