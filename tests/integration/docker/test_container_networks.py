@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -23,6 +24,7 @@ from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
+from stackd.net.overlay import load_balancer
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 from tests.chaos import network_churn
 from tests.support.builders.docker import a_context, shell
@@ -127,6 +129,19 @@ def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_star
             bench.dockerd.import_image("broken:1", busybox_archive(), 'ENTRYPOINT ["/missing"]')
             with pytest.raises(TaskFault, match='exec: "/missing"'):
                 await running(executor, with_overlay(a_context(("--option",), image="broken:1"), {"front": "10.9.0.5"}))
+
+    run(scenario)
+
+
+def test_load_balancer_rules_of_a_new_container_are_loaded_once(bench: DockerHarness, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            server = a_server("one", "10.9.0.2")
+            executor.networks.apply(intent(server))
+            with patch.object(load_balancer, "render_table", wraps=load_balancer.render_table) as render:
+                await serving(executor, server)
+                await executor.networks.observe()
+            assert render.call_count == 1
 
     run(scenario)
 

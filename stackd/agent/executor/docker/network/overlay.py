@@ -233,7 +233,7 @@ class ContainerNetworks:
         with _unless_exited(container):
             if known is None or known.init != process_identity(container.pid):
                 servers = await asyncio.to_thread(rewrite_etc_files, context, container)
-                await self._connect(context.id, task_record(context, container, servers))
+                await self._connect(context.id, task_record(context, container, servers), is_gated=True)
 
     async def connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
         """Connect a started container to its networks, then tell its entrypoint wrapper, which has been waiting for that, to
@@ -364,12 +364,19 @@ class ContainerNetworks:
         self.abort_start(task_id)  # dockerd may lose track of a container if it is killed while starting it
         directory.remove()
 
-    async def _connect(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Set up a container's interfaces, virtual IPs and DNS. Raises TaskFault, OSError or NftFailed."""
+    async def _connect(self, task_id: TaskId, record: TaskRecord, *, is_gated: bool = False) -> None:
+        """Set up a container's interfaces, virtual IPs and DNS. Raises TaskFault, OSError or NftFailed.
+
+        A running program must get its interfaces before names lead to them. Behind the start gate DNS comes first, or its rules
+        would look like another program's change, and cause a reload of the others.
+        """
         directory = self._directory(task_id)
-        await asyncio.to_thread(self.overlay.join, task_id, record)
+        if not is_gated:
+            await asyncio.to_thread(self.overlay.join, task_id, record)
         await asyncio.to_thread(self._resolver.register, task_id, record, directory.path)
         await self._serve_dns(task_id, record)
+        if is_gated:
+            await asyncio.to_thread(self.overlay.join, task_id, record)
         await asyncio.to_thread(directory.write_record, record)
 
     async def _serve_dns(self, task_id: TaskId, record: TaskRecord) -> None:
