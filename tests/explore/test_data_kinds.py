@@ -2,10 +2,13 @@
 
 import pytest
 
+from stackd.base.time import SECOND
 from tests.explore.checks.hints import Hints
+from tests.explore.data.operations import BACKUP_SECONDS
 from tests.explore.run import Step
 from tests.explore.search import replay, simulation
-from tests.explore.shapes import SHAPES
+from tests.explore.shapes import ANONYMOUS, SHAPES, Shape
+from tests.explore.test_hints import hints_of
 
 
 @pytest.mark.parametrize(
@@ -25,3 +28,32 @@ def test_a_hint_that_drops_the_data_of_a_drained_node_is_a_violation():
         advance(run.play([Step("drain")]))
         Hints(run).check_text("run `stackd volume release /srv/db`")
         assert set(run.violations) == {"7: a hint drops data that it doesn't name", "7: a hint drops data on a connected node"}
+
+
+class RestoredWhenLost(Shape):
+    """A database with a backup schedule and a named volume beside its `data_mount`."""
+
+    def services(self, release, program):
+        web = super().services(release, program)["web"]
+        web["volumes"].append("data:/more")
+        web["x-stackd"] |= {"backup": {"schedule": "* * * * *"}, "volumes": {"when_lost": "restore"}}
+        return {"web": web}
+
+
+def test_an_automatic_restore_brings_back_the_rows_of_an_anonymous_volume(monkeypatch):
+    monkeypatch.setattr("stackd.manager.volumes.auto_restore.LOST_AFTER", 10 * SECOND)
+    shape = RestoredWhenLost(
+        "both", replicas=1, has_rows=True, data_mount=ANONYMOUS, dialect="compose", prelude=("add-target",)
+    )
+    with simulation(shape, seed=1) as (run, advance):
+        world, (before,) = run.world, run.serving()
+        advance(run.wait(BACKUP_SECONDS))
+        advance(world.set_powered(before.node, False))
+        *_, saved = (one.rows for one in world.target.stored.values() if one.snapshot.volume == world.volume)
+        world.permitted.append(saved.__eq__)
+        advance(run.wait(90))
+        (after,) = run.serving()
+        assert saved
+        assert world.rows_on(after.node)[: len(saved)] == saved
+        assert any(f"backup resume {world.volume}" in hint for hint in advance(hints_of(run, "backup-paused")))
+        assert not run.violations

@@ -11,7 +11,7 @@ from stackd.engine.schedule.data_gate import (
     blocked_by_data,
 )
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.slots import is_down, is_live, spec_of
+from stackd.engine.slots.slots import is_down, is_live
 from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.data_history import (
     data_history,
@@ -22,7 +22,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import describe_data, holder_of, pinning_data
+from stackd.engine.state.task_data import describe_data
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
@@ -50,21 +50,10 @@ def release_lost_volumes(draft: Draft, service_id: ServiceId, tasks: list[Task])
     This runs before any task is scheduled, because the same volume may also have pinned other services.
     """
     service = draft.services.get(service_id)
-    if service is not None and service.settings.when_lost is WhenLost.RESTORE:
-        for task in tasks:
-            release_lost_copies(draft, service, task, _left_by_restore(draft, service, task))
     if service is None or service.settings.when_lost is not WhenLost.EMPTY:
         return
     for task in tasks:
         release_lost_copies(draft, service, task, task_volumes(draft, task))
-
-
-def _left_by_restore(view: View, service: Service, task: Task) -> tuple[str, ...]:
-    """Return a replica's anonymous volumes once all its other data is on another node. No schedule backs them up."""
-    names = pinning_data(view, service, spec_of(view, task.spec), task.slot)
-    held = [copy for name in names for copy in view.copies_of(name) if holder_of(service, task) in copy.holders]
-    homes = {copy.node_id for copy in held if not copy.target}
-    return tuple(copy.name for copy in held if homes and copy.node_id not in homes)
 
 
 def volume_affinities(

@@ -162,8 +162,15 @@ def _empty_external(view: View, copy: Volume) -> Iterator[ProblemView]:
 
 
 def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
-    """Yield a warning for each service whose `when_lost: restore` can't act, because only an admin restores a host folder."""
-    names = {one.service for one in users_of(view, copy, pinned=True)} if is_folder(copy.name) else ()
+    """Yield a warning for each service whose `when_lost: restore` can't act because of a host folder or anonymous volume."""
+    if is_folder(copy.name):
+        why = "is never restored automatically"
+        then = "use a named volume in its place, or set `x-stackd.volumes.host_folders: synced` if every node has it"
+    elif copy.target and not (copy.backup and copy.backup.at):
+        why, then = "has no backup yet", f"run `stackd volume backup {copy_arguments(view, copy)}`"
+    else:
+        return
+    names = {one.service for one in users_of(view, copy, pinned=True)}
     for service in filter(None, map(view.service_named, sorted(names))):
         if service.settings.when_lost is WhenLost.RESTORE:
             yield ProblemView(
@@ -172,8 +179,8 @@ def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
                 subject=service.name,
                 stack=service.stack,
                 what=f"{service.name} would wait for {copy.hostname} despite `when_lost: restore`",
-                why=f"its {describe_data(copy)} is never restored automatically",
-                next="use a named volume in its place, or set `x-stackd.volumes.host_folders: synced` if every node has it",
+                why=f"its {describe_data(copy)} {why}",
+                next=then,
             )
 
 

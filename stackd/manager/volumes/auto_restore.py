@@ -20,6 +20,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.stack_data import volumes_of
 from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.task_data import own_anonymous_volumes, users_of
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
@@ -52,14 +53,14 @@ class LostVolumeGroup(NamedTuple):
 def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
     """Yield the volumes to restore automatically because their node was removed, or they or their node have been gone for
     LOST_AFTER, grouped by the services that use them. A group qualifies only if all its services opt in and all its volumes
-    have a backup. Anonymous volumes are left behind.
+    have a backup.
     """
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
-        if not _is_lost(view, copy, now) or copy.key in seen or not copy.holders or copy.target:
+        if not _is_lost(view, copy, now) or copy.key in seen or not users_of(view, copy, pinned=True):
             continue
         copies, services = volume_group(view, copy)
-        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now) and not one.target], services)
+        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now)], services)
         seen.update(one.key for one in found.copies)
         wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
         if wants and all(_is_restorable(view, one) for one in found.copies):
@@ -80,6 +81,7 @@ def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume |
     """Return a volume of the group's replicas that is already on another node, as after an interrupted restore, or None."""
     holders = {holder for copy in group.copies for holder in copy.holders}
     names = {name for service in group.services for name in volumes_of(view, service) if not is_folder(name)}
+    names |= {copy.name for service in group.services for copy in own_anonymous_volumes(view, service)}
     copies = (copy for name in sorted(names) for copy in view.copies_of(name))
     return next((copy for copy in copies if holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
 

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.api.views import WarningView, rfc3339
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant, after
@@ -35,13 +37,13 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import data_of_slot
+from stackd.engine.state.task_data import data_of_slot, kept_volumes
 from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.folders import folder_warnings
 from stackd.spec.cron import load_time_zone, next_after, parse_schedule
-from stackd.spec.stack import BackupSettings
+from stackd.spec.stack import BackupSettings, TaskSpec, WhenLost
 
 RETRY_NS = (MINUTE, HOUR)
 """Minimum and maximum retry delay after a failed backup. The next scheduled time is used if it is earlier."""
@@ -64,11 +66,22 @@ def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        for name in backed_up_data(view, service.name, row.spec, service.settings):
+        for name in _scheduled_data(view, service, row.spec):
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
-                    yield ScheduledBackup(copy, service, settings)
+                    yield ScheduledBackup(copy, service, _settings_for(copy, settings))
+
+
+def _scheduled_data(view: View, service: Service, spec: TaskSpec) -> tuple[str, ...]:
+    """Return the names of the data that a schedule backs up. `when_lost: restore` needs the anonymous volumes too."""
+    anonymous = kept_volumes(view, service, spec) if service.settings.when_lost is WhenLost.RESTORE else ()
+    return (*backed_up_data(view, service.name, spec, service.settings), *anonymous)
+
+
+def _settings_for(copy: Volume, settings: BackupSettings) -> BackupSettings:
+    """Replace the dump of an anonymous volume with a pause, because a second dump would overwrite the named volume's."""
+    return replace(settings, before="", stops=False) if copy.target and settings.before else settings
 
 
 def settings_of(view: View, copy: Volume) -> BackupSettings | None:
@@ -95,9 +108,9 @@ def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
     for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():
         row = view.specs.get(service.spec)
         if row is not None and service.settings.backup is not None and not service.removing:
-            pauses = filter(
-                None, (backup_pause(view, name) for name in backed_up_data(view, service.name, row.spec, service.settings))
-            )
+            slots = sorted({task.slot for task in view.tasks_of_service(service.id)})
+            mounted = (name for slot in slots for name in data_of_slot(view, service, row.spec, slot))  # as in `pause_of`
+            pauses = filter(None, (backup_pause(view, name) for name in (*_scheduled_data(view, service, row.spec), *mounted)))
             found.update({pause.volume: (pause, service) for pause in pauses})
     return found
 
@@ -148,7 +161,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
         if settings is None or row is None or service.removing:
             continue
         yield from folder_warnings(view, service, settings)
-        if not backed_up_data(view, service.name, row.spec, service.settings):
+        if not _scheduled_data(view, service, row.spec):
             yield WarningView(
                 message=f"{service.name} has a backup schedule but no volume",
                 hint="mount a named volume, name a bind mount in `backup.folders`, or remove the backup setting",

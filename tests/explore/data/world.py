@@ -12,6 +12,7 @@ from stackd.api.node import LOCAL_NODE
 from stackd.base.ids import new_id
 from stackd.daemon.recovery import restore_entry
 from stackd.engine.state.store import Store
+from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
@@ -67,7 +68,8 @@ class DataWorld(SimulatedWorld):
         writer.store.apply = keep_entry
         backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
         own = VolumeBackupScheduler(writer, backups, clock).controller, TargetSurveyor(writer, backups).controller
-        return (*super()._wire_manager(writer, clock), *own, MissingVolumeRestorer(writer, backups).controller)
+        restorers = MissingVolumeRestorer(writer, backups).controller, AutoRestorer(writer, backups).controller
+        return (*super()._wire_manager(writer, clock), *own, *restorers)
 
     async def call(self, method, request):
         """Also answer what `cluster init` asks about membership, which the simulator doesn't have."""
@@ -76,7 +78,7 @@ class DataWorld(SimulatedWorld):
 
     def _on_start(self, host, container):
         if container.slot == f"{WEB}.1":
-            (self.volume,) = container.volumes
+            self.volume = next((name for name in container.volumes if name != VOLUME), VOLUME)
         super()._on_start(host, container)
 
     def disk(self, node):

@@ -17,7 +17,18 @@ from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.data_warnings import data_warnings, planned_data_warnings
 from stackd.manager.views.placement import verdicts_on
 from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
-from stackd.spec.stack import Lifecycle, Mount, MountType, Placement, Resources, ServiceMode, UpdateOrder, WhenLost
+from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
+from stackd.spec.stack import (
+    BackupSettings,
+    Lifecycle,
+    Mount,
+    MountType,
+    Placement,
+    Resources,
+    ServiceMode,
+    UpdateOrder,
+    WhenLost,
+)
 from stackd.spec.stack.service import HostFolders
 from tests.support.builders.engine import QUICK, ToyCluster, settings
 from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
@@ -258,15 +269,42 @@ def test_data_is_neither_moved_nor_restored_to_a_node_without_room_for_all_its_u
     assert [choose_restore_node(cluster.view, some, "node2") for some in (users, users[:1])] == [None, "node2"]
 
 
-@pytest.mark.parametrize(("mount", "is_restored"), [(ANONYMOUS, True), (FOLDER, False)])
-def test_an_automatic_restore_leaves_an_anonymous_volume_behind_but_not_a_folder(mount, is_restored):
+def beside_a_backed_up_volume(mount, when_lost=WhenLost.RESTORE, **options):
     cluster = DataCluster(2)
-    cluster.run(a_database("v1", NAMED, replace(mount, target="/more"), **COMPOSE), settings(when_lost=WhenLost.RESTORE))
+    wanted = settings(when_lost=when_lost, backup=BackupSettings(schedule="@daily", before="dump"), **options)
+    cluster.run(a_database("v1", NAMED, replace(mount, target="/more"), **COMPOSE), wanted)
     cluster.settle()
     cluster.put(replace(cluster.view.copies_of("shop_data")[0], backup=VolumeBackup(target="nas", at=1, snapshot="a")))
+    return cluster
+
+
+@pytest.mark.parametrize("mount", [ANONYMOUS, FOLDER])
+def test_a_restore_leaves_no_data_behind_that_has_no_backup(mount):
+    cluster = beside_a_backed_up_volume(mount)
+    assert any("despite `when_lost" in one for one in cluster.warnings())
     (other,) = {"node1", "node2"} - {cluster.lose_home()}
-    assert all(copy.holders for copy in cluster.view.volumes.values())
-    assert any(find_lost_volumes(cluster.view, cluster.now + DAY)) is is_restored
-    assert any("despite `when_lost" in one for one in cluster.warnings()) is not is_restored
+    assert not any(find_lost_volumes(cluster.view, cluster.now + DAY))
     cluster.submit(ReleaseVolume(name="shop_data", to=other, principal=SYSTEM))
-    assert cluster.nodes_in_use() == [other] * is_restored
+    assert cluster.nodes_in_use() == []
+
+
+def test_a_synced_folder_does_not_prevent_an_automatic_restore():
+    cluster = beside_a_backed_up_volume(FOLDER, host_folders=HostFolders.SYNCED)
+    cluster.lose_home()
+    (lost,) = find_lost_volumes(cluster.view, cluster.now + DAY)
+    assert [copy.name for copy in lost.copies] == ["shop_data"]
+
+
+@pytest.mark.parametrize(("when_lost", "commands"), [(WhenLost.RESTORE, ["dump", ""]), (WhenLost.WAIT, ["dump"])])
+def test_an_anonymous_volume_is_backed_up_only_for_an_automatic_restore_and_without_a_second_dump(when_lost, commands):
+    cluster = beside_a_backed_up_volume(ANONYMOUS, when_lost)
+    assert [one.settings.before for one in scheduled_backups(cluster.view)] == commands
+
+
+@pytest.mark.parametrize("mount", [ANONYMOUS, FOLDER])
+def test_a_pause_is_listed_even_if_the_released_data_has_no_schedule_itself(mount):
+    cluster = beside_a_backed_up_volume(mount, WhenLost.WAIT)
+    (name,) = {copy.name for copy in cluster.view.volumes.values()} - {"shop_data"}
+    cluster.lose_home()
+    cluster.submit(ReleaseVolume(name=name, principal=SYSTEM))
+    assert list(paused_schedules(cluster.view)) == [name]
