@@ -233,6 +233,8 @@ class VolumeBackupRunner:
                 folder = await self._volumes.volume_folder(order.into, make=True)
                 assert folder is not None
                 folder.with_name(_STAGING).mkdir(exist_ok=True)
+                if order.mark is not None:
+                    await self._volumes.mark_volume(order.into, order.mark)
                 report("restoring the snapshot")
                 size = await _restore_into(restic, order.snapshot, folder)
                 if order.over:

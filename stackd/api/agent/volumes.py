@@ -7,6 +7,7 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration
+from stackd.engine.state.data_identity import DataIdentity
 from stackd.spec.stack import Keep, Mount
 
 BACKUP_FEATURE = "backup:restic"
@@ -68,7 +69,7 @@ class Restore(Record, tag="restore"):
     can be made ahead, and a repeated request doesn't swap the content back.
 
     If `over` is a path, `into` is its sibling, and the node checks it against `access`. With `only_if_empty`, it refuses a
-    folder that has files.
+    folder that has files. A new volume gets `mark` before any of its data.
     """
 
     snapshot: str
@@ -77,6 +78,7 @@ class Restore(Record, tag="restore"):
     token: str = ""
     access: FolderAccess | None = None
     only_if_empty: bool = False
+    mark: DataIdentity | None = None
 
 
 class AddPointer(Record, tag="add-pointer"):

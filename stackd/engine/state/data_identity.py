@@ -24,6 +24,7 @@ class DataIdentity(Record):
     - `generation`: increases whenever a copy takes the place of another.
     - `backups`: the number of backups in this generation, which reveals a disk that was reset to an earlier state.
     - `is_retired`: another copy has taken this one's place, or it was released.
+    - `is_scratch`: it was made for a rehearsal, so any cluster that finds it afterwards deletes it.
     """
 
     needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
@@ -32,6 +33,7 @@ class DataIdentity(Record):
     generation: int = 1
     backups: int = 0
     is_retired: bool = False
+    is_scratch: Annotated[bool, since(8)] = False
 
     def follows(self, other: DataIdentity) -> bool:
         """Return True if this is a later state of the same data."""

@@ -20,6 +20,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.stack_data import active_rehearsal, latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, NodeState
+from stackd.engine.state.volume_copies import copy_on
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import staging_inputs
@@ -124,7 +125,8 @@ class RehearsalRunner:
     async def _restore(self, rehearsal: Rehearsal, saved: SavedVolume) -> str:
         """Fill a volume of the copy. Return the error if the snapshot is to blame."""
         repository = self._backups.unseal(self._backups.target(saved.target))
-        order = Restore(snapshot=saved.snapshot, into=rehearsal.private_name(saved.name))
+        copy = copy_on(self._writer.view, rehearsal.private_name(saved.name), rehearsal.node_id)
+        order = Restore(snapshot=saved.snapshot, into=copy.name, mark=copy.identity)
         try:
             await self._backups.operations(rehearsal.node_id).result(repository, order)
         except StackdError as error:

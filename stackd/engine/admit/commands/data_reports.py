@@ -30,6 +30,7 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.stack_data import active_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import NodeState, PauseReason
@@ -54,7 +55,7 @@ def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
     before = draft.savepoint()
     match given:
         case ReportCopies():
-            _record_copies(draft, given)
+            _record_copies(draft, dirty, given)
         case ReportSurvey():
             _record_survey(draft, given.survey)
         case ReportMissingVolume():
@@ -75,7 +76,7 @@ def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
     return Applied(changed=changed)
 
 
-def _record_copies(draft: Draft, given: ReportCopies) -> None:
+def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
     if given.node_id not in draft.node_statuses:
         return  # it reports again once it is registered
     for found in given.found:
@@ -87,11 +88,22 @@ def _record_copies(draft: Draft, given: ReportCopies) -> None:
         if is_gone(copy) and (is_dispensable or copy.candidacy is Candidacy.FOUND):
             draft.delete(Volume, copy.key)
             continue
+        if _is_left_by_rehearsal(draft, copy, found):
+            copy, dirty.garbage = replace(copy, discarded=True), True
+            draft.event("volume.discarded", copy.name, f"a rehearsal has left this volume on {copy.hostname}")
         draft.put(copy)
         if is_disputed(copy) and not is_disputed(before):
             draft.event("volume.disputed", copy.name, describe_dispute(copy))
     awaited = data_history(draft).awaited
     update_data_history(draft, awaited=tuple(one for one in awaited if one != given.node_id and one in draft.nodes))
+
+
+def _is_left_by_rehearsal(view: View, copy: Volume, found: FoundCopy) -> bool:
+    """Return True for a scratch volume whose rehearsal was lost with the cluster's state. Disk and record must agree on that."""
+    if copy.discarded or not (found.mark and found.mark.is_scratch and identity_of(copy).is_scratch):
+        return False
+    rehearsal = active_rehearsal(view)
+    return not (rehearsal and rehearsal.owns(copy.name))
 
 
 def _with_report(view: View, before: Volume, found: FoundCopy) -> Volume:

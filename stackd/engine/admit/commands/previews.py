@@ -124,7 +124,7 @@ def delete_discarded_volumes(draft: Draft) -> None:
     stopping = {row.name for row in draft.removed_services()}
     for copy in copies:
         if copy.name in needed:
-            draft.put(replace(copy, discarded=False))
+            draft.put(replace(copy, discarded=False, identity=copy.identity and replace(copy.identity, is_scratch=False)))
         elif all(holder.service not in stopping for holder in copy.holders) and all(name != copy.name for _, name in users):
             if copy.node_id in draft.nodes:
                 draft.put(replace(copy, holders=(), removing=True))

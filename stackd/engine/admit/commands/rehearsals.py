@@ -9,7 +9,7 @@ from stackd.engine.admit.commands.deploy import write_stacks
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.inputs import Applied, DeployRevision, ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.admit.refusal import Refusal, stack_of
-from stackd.engine.state.data_identity import Candidacy
+from stackd.engine.state.data_identity import Candidacy, DataIdentity
 from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
@@ -18,7 +18,7 @@ from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
 from stackd.engine.state.stack_data import active_rehearsal, update_stack_data
 from stackd.engine.state.values import SYSTEM, Owner
-from stackd.engine.state.volume_copies import as_next_generation, blank_copy, new_lineage
+from stackd.engine.state.volume_copies import as_next_generation, blank_copy, identity_of, new_lineage
 from stackd.spec.rehearsal import TIMEOUT_RULE, is_valid_timeout
 
 _COPY_LIFETIME = Duration(DAY + HOUR)
@@ -78,7 +78,8 @@ def _reserve_copy(draft: Draft, rehearsal: Rehearsal) -> None:
     draft.put(Stack(name=rehearsal.copy, owner=Owner(), created_at=draft.now, updated_at=draft.now, preview=preview))
     draft.wake(preview.expires_at, PREVIEWS)
     for name in names:
-        draft.put(replace(blank_copy(draft, name, rehearsal.node_id), since=draft.now))
+        copy = blank_copy(draft, name, rehearsal.node_id)
+        draft.put(replace(copy, since=draft.now, identity=DataIdentity(lineage=new_lineage(copy, draft.now), is_scratch=True)))
     _store(draft, rehearsal)
 
 
@@ -87,7 +88,8 @@ def _run_copy(draft: Draft, dirty: Dirty, rehearsal: Rehearsal, manifest: StackM
     for one in () if rehearsal.restored_at else rehearsal.volumes:
         copy = blank_copy(draft, rehearsal.private_name(one.name), rehearsal.node_id)
         copy = as_next_generation(draft, copy, new_lineage(copy, draft.now))
-        draft.put(replace(copy, since=draft.now, candidacy=Candidacy.RESTORED))
+        identity = replace(identity_of(copy), is_scratch=True)
+        draft.put(replace(copy, since=draft.now, identity=identity, candidacy=Candidacy.RESTORED))
     command = DeployRevision(label=f"rehearsal of {rehearsal.stack}", source="", stacks=(manifest,), principal=SYSTEM)
     dirty.mark(write_stacks(draft, dirty, command).services)
     _store(draft, replace(rehearsal, state=RehearsalState.RUNNING, restored_at=rehearsal.restored_at or draft.now))
