@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from weakref import WeakValueDictionary
 
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
@@ -32,6 +33,7 @@ class PausedTasks:
         self._to_resume = set(self._paused)
         """Tasks that are still paused although no backup needs that any more."""
         self._due = asyncio.Event()
+        self._turns: WeakValueDictionary[TaskId, asyncio.Lock] = WeakValueDictionary()
         if self._to_resume:
             log.warning("resuming tasks that an interrupted backup left paused: tasks=%s", ",".join(sorted(self._to_resume)))
             self._due.set()
@@ -49,18 +51,25 @@ class PausedTasks:
 
     @asynccontextmanager
     async def paused(self, runners: Sequence[TaskRunner]) -> AsyncIterator[None]:
-        """Pause these tasks inside the block. Raises TaskFault, or OSError if the pause can't be recorded on disk."""
+        """Pause these tasks inside the block. Raises TaskFault, or OSError if the pause can't be recorded on disk.
+
+        The backups of one task's volumes take turns, or the first to end would resume it while another still reads.
+        """
         ids = [runner.assignment.id for runner in runners]
-        self._save(self._paused.union(ids))
-        try:
-            for runner in runners:
-                await runner.controller.pause()
-            yield
-        finally:
-            self._to_resume.update(ids)
-            for task_id in ids:
-                await self._resume(task_id)
-            self._due.set()
+        async with AsyncExitStack() as turns:
+            for task_id in sorted(set(ids)):
+                await turns.enter_async_context(self._turns.setdefault(task_id, asyncio.Lock()))
+            self._save(self._paused.union(ids))
+            self._to_resume.difference_update(ids)
+            try:
+                for runner in runners:
+                    await runner.controller.pause()
+                yield
+            finally:
+                self._to_resume.update(ids)
+                for task_id in ids:
+                    await self._resume(task_id)
+                self._due.set()
 
     async def _resume(self, task_id: TaskId) -> None:
         """Resume a task. After a transient error it stays queued for a retry."""

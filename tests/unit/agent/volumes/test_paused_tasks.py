@@ -55,6 +55,22 @@ def test_paused_task_is_recorded_on_disk_and_resumed_even_if_the_backup_fails() 
     run(story())
 
 
+def test_task_stays_paused_for_each_of_two_overlapping_backups() -> None:
+    async def story() -> None:
+        task = Task()
+        paused_tasks = PausedTasks(MemoryTaskStates(), lambda _: a_runner(task))
+
+        async def is_paused_after(seconds: int) -> bool:
+            async with paused_tasks.paused([a_runner(task)]):
+                await asyncio.sleep(seconds)
+                return task.is_paused
+
+        assert all(await asyncio.gather(is_paused_after(1), is_paused_after(2)))
+        assert not task.is_paused
+
+    run(story())
+
+
 def test_restarted_agent_resumes_tasks_that_a_backup_left_paused() -> None:
     async def story() -> None:
         states, task = MemoryTaskStates(), Task()
