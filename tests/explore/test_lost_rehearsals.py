@@ -13,7 +13,7 @@ from tests.explore.world import NODES
 
 @pytest.fixture
 def user():
-    with simulation(SHAPES["data"], seed=1) as (run, advance):
+    with simulation(SHAPES["migrated"], seed=1) as (run, advance):
         yield User(run, advance)
         assert run.violations == {}
 
@@ -24,6 +24,7 @@ def rehearsal_volumes(user):
 
 @pytest.mark.parametrize("loss", ["rebuild-on-disks", "restore-cluster"])
 def test_a_lost_rehearsals_volume_is_deleted_by_its_mark_and_not_by_its_name(user, loss):
+    user.play("save-cluster")
     user.advance(user.world.start("rehearse", "app", "--detach"))
     user.wait(1)
     (downloading,) = rehearsal_volumes(user).values()

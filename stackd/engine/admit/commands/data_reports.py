@@ -99,7 +99,7 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
 
 
 def _is_left_by_rehearsal(view: View, copy: Volume, found: FoundCopy) -> bool:
-    """Return True for a scratch volume whose rehearsal was lost with the cluster's state. Disk and record must agree on that."""
+    """Return True for a scratch volume whose rehearsal was lost with the cluster's state. Disk and record must agree."""
     if copy.discarded or not (found.mark and found.mark.is_scratch and identity_of(copy).is_scratch):
         return False
     rehearsal = active_rehearsal(view)
