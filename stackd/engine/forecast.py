@@ -343,6 +343,9 @@ class ForecastRun:
         view = self._store.view
         status, node = view.status_of(task.id), view.node_statuses.get(task.node_id)
         outcome = self._outcome(task, next_step(status.state, task.desired))
+        if status.unconfirmed_ns and status.state is TaskState.RUNNING:
+            status = msgspec.structs.replace(status, unconfirmed_ns=Duration(0))
+            outcome = outcome or (status.state, Duration(0))
         is_ready = node is not None and node.state is NodeState.READY
         if not is_ready or status.state < TaskState.ASSIGNED or outcome is None:
             self._expected.pop(task.id, None)

@@ -33,6 +33,7 @@ SCENARIOS = {
     "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
     "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
     "docker good +lose-node": "the wait for a lost node doesn't fail a good release",
+    "web.compose.no-check.single.at-once.delay.continue.revert.reserve.apply late-crash +lose-node": "silence is no proof",
     "docker late-crash late-crash": "early health checks let no release spread before it is proven",
     "data stop-daemon good return-node": "a release waits for a database that runs without its daemon",
     "declared rebuild-failing-over back-up rebuild-from-git": "a rebuild survives new leaders, and can be repeated",

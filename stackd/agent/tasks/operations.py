@@ -134,7 +134,7 @@ class TaskOperations:
         else:
             watching = self._observer.watching_sockets() if self._task.spec.ports or self._task.assignment.attachments else None
         health = None if kills_unhealthy(self._context) else self._observer.watching_health(self._follow_withdrawal)
-        with watching or nullcontext(), health or nullcontext():
+        with watching or nullcontext(), health or nullcontext(), self._task.confirming():
             ended = await self._controller.wait(self._count_oom_kills)
         await self._finish(ended)
 

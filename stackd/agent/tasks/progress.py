@@ -5,8 +5,10 @@ Invariants: states only increase, and a new state is on disk before it is report
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import msgspec
 
@@ -14,7 +16,7 @@ from stackd.agent.executor.base import TaskHandle
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, TaskFault
-from stackd.base.time import Clock
+from stackd.base.time import SECOND, Clock, Duration
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, fault_state, is_terminal, is_valid_transition
 from stackd.images.rejected_login import NODE_CREDENTIALS
@@ -66,6 +68,18 @@ class TaskProgress:
             self._task = msgspec.structs.replace(self._task, status=status)
             self._report(status)
 
+    @contextmanager
+    def confirming(self) -> Iterator[None]:
+        """Report that the task still runs if its monitor period ends during a block."""
+        period, passed = self.status.unconfirmed_ns, max(0, self._clock.now() - self.status.at)
+        timer = asyncio.get_running_loop().call_later(
+            (period - passed) / SECOND, lambda: self.amend(msgspec.structs.replace(self.status, unconfirmed_ns=Duration(0)))
+        )
+        try:
+            yield
+        finally:
+            timer.cancel()
+
     def set_error(self, fault: TaskFault) -> None:
         """Report a transient error without changing the task's state."""
         lacks_image = fault.code.startswith("image.")
@@ -114,6 +128,7 @@ class TaskProgress:
 
     def _next_status(self, state: TaskState, message: str, exit_code: int | None, handle: TaskHandle | None) -> TaskStatus:
         before = self.status
+        unconfirmed = before.unconfirmed_ns if before.state is state else self.assignment.confirm_after_ns
         return TaskStatus(
             id=before.id,
             state=state,
@@ -131,6 +146,7 @@ class TaskProgress:
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             mismatched_volumes=(handle and handle.mismatched_volumes) or before.mismatched_volumes,
+            unconfirmed_ns=unconfirmed if state is TaskState.RUNNING else Duration(0),
             lacks_image=before.lacks_image and state is TaskState.SHUTDOWN,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )

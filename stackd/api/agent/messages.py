@@ -55,6 +55,7 @@ class Assignment(Record):
     - `has_movable_data`: another node may take over the task's storage, so it must not restart without a leader.
     - `restarts`: the attempts that its restart policy has used up.
     - `is_untried`: its image hasn't worked for the service yet. One that has may be labeled with the wrong platform.
+    - `confirm_after_ns`: report again when the task has been ready for this long (`TaskStatus.unconfirmed_ns`).
     """
 
     id: TaskId
@@ -83,6 +84,7 @@ class Assignment(Record):
     awaited: AwaitedPorts | None = None
     is_withdrawn: bool = False
     unlimited_pids: bool = False
+    confirm_after_ns: Duration = Duration(0)
 
     @property
     def name(self) -> str:

@@ -22,7 +22,7 @@ from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.members import describe_override, describe_wait
-from stackd.engine.slots.readiness import consecutive_failures, ready_at, stable_at
+from stackd.engine.slots.readiness import consecutive_failures, is_confirmed, ready_at, stable_at
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
@@ -330,7 +330,7 @@ def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) ->
     which grows after failures. Otherwise return None.
     """
     at = stable_at(view, service, slot, task)
-    if view.has_passed(at):
+    if view.has_passed(at) and is_confirmed(view, service, task):
         return None
     if failed := consecutive_failures(view, slot, task):
         return _degraded_by(view, service, failed[-1])

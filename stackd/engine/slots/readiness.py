@@ -72,14 +72,27 @@ def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
     return end
 
 
+def confirmation_time(view: View, service: Service, task: Task) -> Duration:
+    """Return how long after becoming ready a task must be confirmed by its node, or 0. A dead node reports no crash either."""
+    period = Duration(monitor_end(view, service, Instant(0)))
+    return Duration(0) if task.iteration or period <= EARLY_FAILURE_WINDOW or is_proven(view, service, task) else period
+
+
+def is_confirmed(view: View, service: Service, task: Task) -> bool:
+    """Return False while a task's node owes that confirmation, unless `monitor` has been shortened since."""
+    period = view.status_of(task.id).unconfirmed_ns
+    return not period or period > monitor_end(view, service, Instant(0))
+
+
 def is_stable(view: View, service: Service, slot: Slot, task: Task) -> bool:
-    return is_ready(view, task) and view.has_passed(stable_at(view, service, slot, task))
+    return is_ready(view, task) and is_confirmed(view, service, task) and view.has_passed(stable_at(view, service, slot, task))
 
 
 def was_stable(view: View, service: Service, task: Task) -> bool:
     """Return True if a task has outlived one monitor period, whatever became of it afterwards."""
     status, start = view.status_of(task.id), ready_at(view, task)
-    return bool(start) and monitor_end(view, service, start) <= (status.at if is_terminal(status.state) else view.now)
+    end = status.at if is_terminal(status.state) else view.now
+    return bool(start) and is_confirmed(view, service, task) and monitor_end(view, service, start) <= end
 
 
 def takes_over_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:

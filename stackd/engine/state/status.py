@@ -130,6 +130,8 @@ class TaskStatus(Record, tag="task-status"):
     """The volumes that its node already had with other `driver_opts`."""
     has_broken_credentials: Annotated[bool, since(8)] = False
     """True if the task was rejected because a registry denied its pull after the node's credential helper had failed."""
+    unconfirmed_ns: Annotated[Duration, since(8)] = Duration(0)
+    """The monitor period after which its node will confirm that the task still runs, or 0 once it has."""
 
     @property
     def has_failed(self) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable
 
-from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, stable_at
+from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, is_stable, stable_at
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
@@ -38,9 +38,9 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
     if not is_ready(draft, task):
         may_serve = is_trusted or state is TaskState.RUNNING or _is_kept_back(slots, task)
         return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN
-    if is_trusted or (stable := stable_at(draft, service, slot, task)) <= draft.now:
+    if is_trusted or is_stable(draft, service, slot, task):
         return Fitness.SERVING
-    draft.wake(stable, service.id)
+    draft.wake(stable_at(draft, service, slot, task), service.id)
     return Fitness.DOUBTFUL
 
 

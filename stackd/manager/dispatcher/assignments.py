@@ -20,6 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.orchestrate.served_ports import awaited_ports
+from stackd.engine.slots.readiness import confirmation_time
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.data_identity import (
@@ -298,7 +299,14 @@ class NodeAssignments:
             unlimited_pids=bool(service and service.settings.unlimited_pids and row and not row.spec.limits.pids),
             is_untried=self._is_untried(service, task),
             awaited=self._awaited(service, task),
+            confirm_after_ns=self._confirmation_time(service, task),
         )
+
+    def _confirmation_time(self, service: Service | None, task: Task) -> Duration:
+        """Return the period that the node must confirm. It stays as it was once the task runs."""
+        if (sent := self._sent.get(task.id)) is not None and self._view.status_of(task.id).state >= TaskState.RUNNING:
+            return sent.assignment.confirm_after_ns
+        return confirmation_time(self._view, service, task) if service is not None else Duration(0)
 
     def _awaited(self, service: Service | None, task: Task) -> AwaitedPorts | None:
         """Return the ports that a task waits for. They stay as they were once it runs, so that nothing is sent in vain."""

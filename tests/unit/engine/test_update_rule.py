@@ -229,3 +229,31 @@ def test_start_of_a_release_that_has_worked_is_no_update():
     site.report(site.live()[0], TaskState.FAILED)
     site.wait(5)
     assert site.images() == ["v2"]
+
+
+class SilentSite(Site):
+    """A site whose nodes announce that they will confirm the tasks of v2, and never do."""
+
+    def _operate(self, task):
+        report = super()._operate(task)
+        is_new = report is not None and report.state is TaskState.RUNNING and self._image(task) == "v2"
+        return replace(report, unconfirmed_ns=5 * SECOND) if is_new else report
+
+
+def test_a_version_is_proven_only_when_the_node_confirms_that_its_task_still_runs():
+    site = SilentSite(level=8, order=UpdateOrder.START_FIRST)
+    site.release("v2")
+    task = site.first_new_task()
+    site.wait(14)
+    assert site.untouched == 3
+    site.report(task, TaskState.RUNNING, unconfirmed_ns=0)
+    assert site.untouched == 2
+    site.report(task, TaskState.RUNNING, unconfirmed_ns=5 * SECOND)  # a restarted agent reads the status that it had saved
+    assert not site.view.status_of(task.id).unconfirmed_ns
+
+
+def test_nothing_waits_for_a_confirmation_that_older_managers_cannot_store():
+    site = SilentSite(level=7)
+    site.release("v2")
+    site.settle()
+    assert site.untouched == 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.ids import NodeId
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.admit.commands.attached_containers import delete_attached_containers, report_attached_container
 from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.commands.rehearsal_output import withhold_output
@@ -200,7 +200,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and (row.spec.lifecycle or row.spec.keeps_unhealthy):
             dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
-        if reported.lacks_image != before.lacks_image:
+        if reported.lacks_image != before.lacks_image or reported.unconfirmed_ns < before.unconfirmed_ns:
             dirty.mark_slot(task.service_id, slot_key(task))
         if reported.listeners != before.listeners and (service := draft.services.get(task.service_id)) and service.next:
             dirty.mark_waiting([service.id])  # its queued version may wait for a port
@@ -221,6 +221,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         new_volumes=reported.new_volumes or before.new_volumes,
         # A node that has rebooted no longer knows what the task served.
         listeners=(reported.listeners or before.listeners) if is_terminal(reported.state) else reported.listeners,
+        unconfirmed_ns=_unconfirmed(before, reported),
         reason="",
     )
     draft.put(status)
@@ -229,6 +230,15 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         dirty.capacity_changed = True
         _emit_failure_event(draft, task, status)
     return True
+
+
+def _unconfirmed(before: TaskStatus, reported: TaskStatus) -> Duration:
+    """Return the monitor period that is still unconfirmed. A restarted agent can't take its confirmation back, and the report
+    of a reboot is none.
+    """
+    if before.state < TaskState.RUNNING:
+        return reported.unconfirmed_ns
+    return before.unconfirmed_ns if reported.is_interrupted else min(before.unconfirmed_ns, reported.unconfirmed_ns)
 
 
 def _checked_since(draft: Draft, before: TaskStatus, reported: TaskStatus) -> Instant:
@@ -264,6 +274,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         oom_killed_at=reported.oom_killed_at,
         failed_check=reported.failed_check,
         lacks_image=reported.lacks_image,
+        unconfirmed_ns=_unconfirmed(before, reported),
         listeners=reported.listeners,
         missing_ports=reported.missing_ports,
         serves_early=reported.serves_early,
