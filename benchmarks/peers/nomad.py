@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from benchmarks.peers.cgroups import removing_new_cgroups
 from tests.support.hosts.dockerd import PrivateDockerd, wait_until
 from tests.support.hosts.namespaces import INTERFACE, PATH, Host
 
@@ -30,14 +31,18 @@ def nomad_on(host: Host, engine: PrivateDockerd, home: Path) -> Iterator[Callabl
 
     def nomad(*arguments: str, text: str = "", check: bool = True) -> str:
         command = [*host.enter, "nomad", *arguments]
-        return subprocess.run(command, input=text, env=environment, capture_output=True, text=True, check=check).stdout
+        done = subprocess.run(command, input=text, env=environment, capture_output=True, text=True, check=check, timeout=300)
+        return done.stdout
 
     def run(group: dict[str, Any]) -> None:
         nomad("job", "run", "-json", "-", text=json.dumps({"Job": {"ID": "web", "TaskGroups": [group]}}))
 
     # Its PID namespace ends Nomad's helper processes with it.
     command = [*host.enter, "unshare", "--pid", "--kill-child", "--mount-proc", "nomad", "agent", "-config", "agent.json"]
-    with subprocess.Popen(command, cwd=home, env=environment, stdout=subprocess.DEVNULL) as agent:
+    with (
+        removing_new_cgroups("nomad*"),
+        subprocess.Popen(command, cwd=home, env=environment, stdout=subprocess.DEVNULL) as agent,
+    ):
         try:
             wait_until(lambda: " ready" in nomad("node", "status", check=False), 90, "Nomad's node did not become ready")
             yield run
