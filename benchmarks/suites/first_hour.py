@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 
 from benchmarks.suites.single_node import SERVICE, STACKD, DockerBenchNode, docker_node, seconds
 from benchmarks.suites.spec import a_typical_file
-from benchmarks.support.demo_timing import measure_demo_startup
+from benchmarks.support.demo_timing import measure_bare_demo, measure_demo
 from benchmarks.support.figures import figure, ratio
 from tests.support.hosts.dockerd import wait_until
 
@@ -77,7 +77,12 @@ def validate_command() -> None:
     figure("validate_5kb_command_s", statistics.median(runs), "s", bytes=len(text))
 
 
-FIGURES: dict[str, Callable[[], None]] = {"logs": logs_over_docker, "validate": validate_command, "demo": measure_demo_startup}
+FIGURES: dict[str, Callable[[], None]] = {
+    "logs": logs_over_docker,
+    "validate": validate_command,
+    "demo": measure_demo,
+    "bare-demo": measure_bare_demo,
+}
 
 
 def main(arguments: Sequence[str] = ()) -> int:

@@ -26,6 +26,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from benchmarks.suites.agents import seconds_until
+from benchmarks.support.figures import figure
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
@@ -111,7 +112,7 @@ def measure_virtual_ip(server: str, client: str) -> tuple[list[float], list[floa
     return measured["took"], measured["sent"]
 
 
-def measure() -> dict[str, float]:
+def measure() -> None:
     with ExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
         namespaces = [stack.enter_context(namespace()) for _ in range(TASKS)]
@@ -138,17 +139,15 @@ def measure() -> dict[str, float]:
         for number in range(1, 5):
             networks.set_serving(TaskId(f"t{number}"), serves=False)
         took, sent = measure_virtual_ip(namespaces[0], namespaces[TASKS - 1])
-        return {
-            "attach_p50_ms": round(statistics.median(attached) * 1e3, 2),
-            "attach_per_s": round(len(attached) / sum(attached)),
-            "fan_out_100_ms": round(statistics.median(changes) * 1e3, 1),
-            "cold_program_s": round(cold_seconds, 2),
-            "vip_throughput_ratio": round(sent[1] / sent[0], 3),
-            "vip_connections_ratio": round(took[0] / took[1], 3),
-        }
+        figure("attach_p50_ms", statistics.median(attached) * 1e3, "ms")
+        figure("attach_per_s", len(attached) / sum(attached), "1/s")
+        figure("fan_out_100_ms", statistics.median(changes) * 1e3, "ms")
+        figure("cold_program_s", cold_seconds, "s")
+        figure("vip_throughput_ratio", sent[1] / sent[0], "ratio")
+        figure("vip_connections_ratio", took[0] / took[1], "ratio")
 
 
 def main(arguments: Sequence[str]) -> int:
     argparse.ArgumentParser(prog="make bench NAME=network", description=__doc__).parse_args(arguments)
-    print(json.dumps(measure(), indent=2))
+    measure()
     return 0

@@ -1,8 +1,4 @@
-"""Time from running `make demo` to its first HTTP response, with the virtual environment and the image already present.
-
-Two setups run on this machine: root with Docker, and root with only nftables. Two run in a minimal Debian: root with neither,
-and a normal user. `tests/support/hosts/bare_debian.py` creates that tree with debootstrap on first use.
-"""
+"""Time from running `make demo` to its first HTTP response, with the virtual environment and the image already present."""
 
 from __future__ import annotations
 
@@ -21,29 +17,29 @@ IMAGE = "python:3-alpine"
 
 INSTALL = "make build/demo/.installed"
 ROUNDS = 3
-TIMEOUT_SECONDS = 120.0
+TIMEOUT_SECONDS = 600.0
 
 Shell = Callable[[str], str]
 """A function that runs a shell command in a checkout and returns its output."""
 
 
-def measure_demo_startup() -> None:
-    """Print the demo's time to first response. The main value is the slowest setup's, and each setup is an extra field."""
+def measure_demo() -> None:
+    """Time the demo on this machine, with its default executor and on Docker."""
     run_locally(INSTALL)
-    setups = {"nftables": median(run_locally, "--executor process"), "docker": with_docker()}
-    with bare_debian("git") as machine:
-        result = machine.run(INSTALL, seconds=600)
-        if result.returncode:
-            raise RuntimeError(result.stderr)
-        setups["neither"] = median(lambda line: machine.run(line, user=0).stdout)
-        setups["user"] = median(lambda line: machine.run(line, user=USER).stdout)
-    figure("demo_answers_s", max(setups.values()), "s", **setups)
-
-
-def with_docker() -> float:
+    figure("demo_answers_s", median(run_locally), "s")
     with private_dockerd() as engine:
         engine.import_image(IMAGE, python_archive())
-        return median(run_locally, f"--docker-host {engine.url}")
+        figure("demo_on_docker_answers_s", median(run_locally, f"--executor docker --docker-host {engine.url}"), "s")
+
+
+def measure_bare_demo() -> None:
+    """Time the demo on a minimal Debian without Docker or nftables, which debootstrap creates on first use."""
+    with bare_debian("git") as machine:
+        result = machine.run(INSTALL, seconds=TIMEOUT_SECONDS)
+        if result.returncode:
+            raise RuntimeError(result.stderr)
+        figure("bare_demo_root_answers_s", median(lambda line: machine.run(line, user=0).stdout), "s")
+        figure("bare_demo_user_answers_s", median(lambda line: machine.run(line, user=USER).stdout), "s")
 
 
 def run_locally(line: str) -> str:
@@ -57,7 +53,7 @@ def median(shell: Shell, options: str = "") -> float:
 
 
 def seconds_to_first_response(shell: Shell, options: str) -> float:
-    """Time one demo. Closing its output ends it early."""
+    """Time one demo. Closing its output ends it early, which make reports as an error."""
     demo = f"make demo ARGS='--once --port {free_port()} {options}'"
     clock = "date +%s%N"
     output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' responds: '*) {clock}; break;; esac; done")
