@@ -10,7 +10,6 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
 from stackd.base.errors import Refused
-from stackd.simulation.executor import FakeController
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.operations import NO_TIMEOUT, NotApplicable, accepted, operation
 from tests.explore.shapes import STACK, WEB
@@ -32,14 +31,7 @@ class MemberWorld(SimulatedWorld):
 
     @asynccontextmanager
     async def running(self):
-        pause = FakeController.pause
-
-        async def observed_pause(controller):
-            await pause(controller)
-            self.listener("paused", self._processes[controller._context.id])
-
         with ExitStack() as patches:
-            patches.enter_context(mock.patch.object(FakeController, "pause", observed_pause))
             for name, value in MemoryTarget().replacements().items():
                 patches.enter_context(mock.patch(name, value))
             async with super().running():
@@ -71,10 +63,9 @@ async def restart(run):
 
 @member_operation("back-up-members")
 async def back_up_all_at_once(run):
-    """Stop every second member for its backup, and pause the others."""
     await add_target(run)
-    for number, one in enumerate(run.serving()):
-        await run.stackd("volume", "backup", f"data-{one.slot[-1]}", *["--stop"] * (number % 2))
+    for one in run.serving():
+        await run.stackd("volume", "backup", f"data-{one.slot[-1]}", "--stop")
 
 
 @member_operation("move-member", lambda run: any(one.node for one in run.serving()))

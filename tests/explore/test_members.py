@@ -1,12 +1,9 @@
 """Volume commands address one member, by the name of its volume or by its node."""
 
-import re
 from dataclasses import replace
 
 import pytest
 
-from stackd.api.control.service import STATUS
-from stackd.api.rpc.method import Empty
 from tests.explore.members import add_target
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES, Shape
@@ -47,23 +44,3 @@ def test_one_member_is_backed_up_restored_moved_and_recovered(shape, copy):
         advance(run.world.set_drained(spare, True))
         advance(run.wait(3))
         ends_on(member.node, "restore", spare, f"--to host-{member.node + 1}")
-
-
-@pytest.mark.parametrize("options", [(), ("--stop",)])
-def test_a_backup_holds_no_member_if_another_is_lost_during_its_first_pass_and_says_how_to_go_on(options, monkeypatch):
-    monkeypatch.setattr("tests.explore.data.storage.COPY_SECONDS", 30)
-    with simulation(SHAPES["members"], seed=1) as (run, advance):
-        advance(add_target(run))
-        member, _, lost = sorted(run.serving(), key=lambda one: one.node)
-        command = advance(run.world.start("volume", "backup", volume := f"data-{member.slot[-1]}", *options))
-        advance(run.wait(2))
-        advance(run.world.set_powered(lost.node, False))
-        advance(run.wait(40))
-        assert (bool(command.exit_code), run.violations) == (True, {})
-
-        (problem,) = (one for one in advance(run.world.call(STATUS, Empty())).problems if one.kind == "backup")
-        assert (problem.level, f"waiting until {lost.slot} is back" in problem.why) == ("act", True)
-        (override,) = re.findall("`stackd ([^`]*)`", problem.why)
-        assert advance(enter(run, f"{override} --detach")).exit_code == 0
-        assert advance(enter(run, f"volume backup {volume}")).exit_code == 0
-        assert list(run.violations) == ["12: a member is paused while another is missing"]

@@ -13,7 +13,7 @@ import os
 import shutil
 import stat
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -91,13 +91,8 @@ class VolumeBackupRunner:
         self._busy: set[str] = set()
         self._downloads: dict[str, _Download] = {}
 
-    async def back_up(
-        self, restic: Restic, order: BackUp, report: ReportProgress, ask: Callable[[], Awaitable[None]] | None = None
-    ) -> BackupResult:
-        """Back up a volume or a host folder, awaiting `ask` before any task is held.
-
-        Raises StackdError, also if the pre-backup command fails.
-        """
+    async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
+        """Back up a volume or a host folder. Raises StackdError, also if the pre-backup command fails."""
         async with self._opened(order) as folder:
             tags = (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
@@ -111,8 +106,6 @@ class VolumeBackupRunner:
             first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
-            if ask is not None:
-                await ask()
             begun = time.monotonic()
             async with self._quiesced(order, report):
                 try:

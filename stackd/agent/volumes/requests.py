@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from functools import partial
 from pathlib import Path
 from typing import assert_never
 from zoneinfo import ZoneInfo
@@ -51,18 +50,14 @@ class VolumeRequestHandler:
         self._open: dict[int, asyncio.Task[None]] = {}
         self._move_confirmed: dict[int, asyncio.Event] = {}
         """One event per volume move, set once the manager has reassigned the volume's tasks."""
-        self._permitted: dict[int, asyncio.Event] = {}
 
     def handle(self, request: VolumeRequest) -> None:
-        """Start the requested volume operation. A request without `work` instead permits a pause, confirms a volume move or
-        cancels the operation.
+        """Start the requested volume operation. A request without `work` instead confirms a volume move or cancels the
+        operation.
         """
         number = request.number
         if request.work is None:
-            if request.permits:
-                if permitted := self._permitted.get(number):
-                    permitted.set()
-            elif confirmed := self._move_confirmed.get(number):
+            if confirmed := self._move_confirmed.get(number):
                 confirmed.set()
             elif task := self._open.get(number):
                 task.cancel()
@@ -83,15 +78,6 @@ class VolumeRequestHandler:
             text = f"{type(error).__name__}: {error}"
             report = VolumeReport(number=request.number, is_over=True, code="backup.failed", error=text)
         await self._stream.send(report)
-
-    async def _ask(self, number: int) -> None:
-        """Wait until the manager permits a backup to hold its tasks. It refuses by cancelling the operation."""
-        permitted = self._permitted[number] = asyncio.Event()
-        try:
-            await self._stream.send(VolumeReport(number=number, asks=True))
-            await permitted.wait()
-        finally:
-            del self._permitted[number]
 
     async def _work(self, request: VolumeRequest) -> VolumeReport:
         """Run the requested volume operation, such as a backup or restore, and return its final report for the manager."""
@@ -114,9 +100,9 @@ class VolumeRequestHandler:
                             del self._move_confirmed[number]
                     return VolumeReport(number=number, is_over=True, made=made)
                 case BackUp():
-                    ask = partial(self._ask, number) if work.asks else None
-                    made = await self._backups.back_up(restic, work, report_progress, ask)
-                    return VolumeReport(number=number, is_over=True, made=made)
+                    return VolumeReport(
+                        number=number, is_over=True, made=await self._backups.back_up(restic, work, report_progress)
+                    )
                 case Restore():
                     size, kept = await self._backups.restore(restic, work, report_progress)
                     made = BackupResult(snapshot=work.snapshot, size_bytes=size, added_bytes=0, held_ns=Duration(0))

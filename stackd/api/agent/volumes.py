@@ -46,8 +46,7 @@ class BackUp(Record, tag="back-up"):
     `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run first in a task that uses the
     volume. Without it, the volume's tasks are paused during the final copy pass, or stopped if `stops` is set. `leaves` means
     that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended. `tags`
-    are added to the snapshot. If `volume` is a path, the node checks it against `access`. With `asks`, the node asks before it
-    pauses or stops a task; agents before version 1.2 don't.
+    are added to the snapshot. If `volume` is a path, the node checks it against `access`.
     """
 
     volume: str
@@ -58,7 +57,6 @@ class BackUp(Record, tag="back-up"):
     leaves: bool = False
     tags: tuple[str, ...] = ()
     access: FolderAccess | None = None
-    asks: bool = False
 
 
 class Restore(Record, tag="restore"):
@@ -112,14 +110,11 @@ class BackupResult(Record):
 
 
 class VolumeRequest(Record, tag="volume-request"):
-    """Request for an agent to run an operation on a backup repository. A `work` of None ends the operation with this number
-    or, with `permits`, lets it go on after a report that `asks`.
-    """
+    """Request for an agent to run an operation on a backup repository. A `work` of None ends the operation with this number."""
 
     number: int = 0
     repository: Repository | None = None
     work: OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | AddPointer | None = None
-    permits: bool = False
 
 
 class VolumeReport(Record, tag="volume-report"):
@@ -127,7 +122,6 @@ class VolumeReport(Record, tag="volume-report"):
 
     `stops` asks the manager to stop the node's tasks that use the volume now; their replacements wait on the node. The last
     report has `is_over` set, with the result or an error. `kept` means that the volume's previous content is now in `into`.
-    `asks` means that the node waits for permission to pause or stop the tasks.
     """
 
     number: int
@@ -140,4 +134,3 @@ class VolumeReport(Record, tag="volume-report"):
     code: str = ""
     error: str = ""
     hint: str = ""
-    asks: bool = False

@@ -31,8 +31,7 @@ class VolumeOperations(RequestTable[VolumeReport]):
     async def run(self, repository: Repository, work: VolumeOperation) -> AsyncGenerator[VolumeReport]:
         """Run a backup or restore operation on the node and yield its progress reports. The last report has the result.
 
-        Closing the generator cancels the operation, and reading on after a report that `asks` permits it to continue.
-        Raises the agent's StackdError, or Unavailable if the agent disconnects.
+        Closing the generator cancels the operation. Raises the agent's StackdError, or Unavailable if the agent disconnects.
         """
         operation = self.open()
         number = operation.number
@@ -45,8 +44,6 @@ class VolumeOperations(RequestTable[VolumeReport]):
                 yield report
                 if report.is_over:
                     return
-                if report.asks:
-                    self._request(VolumeRequest(number=number, permits=True))
         finally:
             if self.close(number):
                 self._request(VolumeRequest(number=number))

@@ -162,7 +162,6 @@ class VolumeBackups:
         # A snapshot without changes relies on its parent, so that must be one which no other history can expire.
         is_first = copy.identity is not None and copy.identity.generation > 1 and not copy.identity.backups
         is_same = known and known.target == target.name and known.at > data_history(self._view).restored_at and not is_first
-        hold = MemberHold(self._view, self._command, copy, is_backup=True)
         operation = BackUp(
             volume=copy.name,
             label=snapshot_label(self._view, copy),
@@ -171,19 +170,16 @@ class VolumeBackups:
             stops=stops,
             tags=(*tags, *filter(None, [occasion]), *snapshot_tags(self._view, copy)),
             access=folder_access(self._view, copy.name, copy.node_id),
-            asks=hold.is_member,
         )
         try:
             check_users_known(self._view, copy, "back up")
             made: BackupResult | None = None
             reports = self.operations(copy.node_id).run(self.unseal(target), operation)
-            async with aclosing(hold), aclosing(reports):
-                if not before:  # a dump holds no task
+            async with aclosing(MemberHold(self._view, self._command, copy, is_backup=True)) as hold, aclosing(reports):
+                if stops or not before:  # a dump needs no pause
                     async for reason in hold.wait():
                         yield reason
                 async for report in reports:
-                    if report.asks:
-                        await hold.take()  # another member may have gone during the first pass
                     await self._stop_users(report, copy.name, copy.node_id, "its volume is being backed up", principal)
                     if report.step:
                         yield report.step

@@ -30,11 +30,11 @@ class MemberHold:
     def __init__(self, view: View, command: Execute, copy: Volume, *, is_backup: bool) -> None:
         self._command = command
         self._hold = HoldCopy(name=copy.name, node=copy.node_id, token=next(_tokens), is_backup=is_backup)
-        self.is_member = any(has_members(view, row) for one in copy.holders if (row := view.service_named(one.service)))
+        self._is_member = any(has_members(view, row) for one in copy.holders if (row := view.service_named(one.service)))
 
     async def take(self) -> None:
         """Take the turn, or confirm that it may go on. Raises Refused if another member is missing."""
-        if self.is_member:
+        if self._is_member:
             await self._command(self._hold)
 
     async def wait(self) -> AsyncGenerator[str]:
@@ -56,6 +56,6 @@ class MemberHold:
         )
 
     async def aclose(self) -> None:
-        if self.is_member:
+        if self._is_member:
             with suppress(Unavailable):  # the next leader ends all holds
                 await asyncio.shield(self._command(replace(self._hold, is_held=False)))

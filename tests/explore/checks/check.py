@@ -56,8 +56,6 @@ class Check:
 
     def step_began(self, step): ...
 
-    def paused(self, process): ...
-
     def requested_again(self):
         """Observe an explicit deployment of unchanged files."""
 

@@ -1,4 +1,4 @@
-"""Guarantee 12: stackd stops or pauses a serving member only while all others serve, and each member stays on its own data."""
+"""Guarantee 12: stackd stops a serving member only while all others serve, and each member stays on its own data."""
 
 import math
 
@@ -27,14 +27,12 @@ class Quorum(Check):
     def exited(self, process):
         if process.exit_code == KILLED:
             self._failed_at = self.world.now()
-        elif process.exit_code == STOPPED:
-            self._check_others(process, "a member stops while another is missing")
-
-    def paused(self, process):
-        self._check_others(process, "a member is paused while another is missing")
-
-    def _check_others(self, process, violation):
-        if process.healthy_at <= self.world.now():
+        elif process.exit_code == STOPPED and process.healthy_at <= self.world.now():
             is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "once the managers know of it")
-            others = [one for one in self.run.serving() if one is not process]
-            self.require(len(others) >= self.shape.replicas - self.shape.parallelism - is_unknown, violation, process)
+            needed = self.shape.replicas - self.shape.parallelism - is_unknown - self._ignored_by_backups()
+            self.require(len(self.run.serving()) >= needed, "a member stops while another is missing", process)
+
+    def _ignored_by_backups(self):
+        is_backing_up = any("backup" in one.arguments and one.exit_code is None for one in self.run.commands)
+        is_broken = not all(one.is_good for one in self.run.commits.values())
+        return self.exempt(is_backing_up * (len(self.run.lost) + is_broken), "Backups go on while a member is lost or broken")

@@ -89,10 +89,8 @@ class Database(ToyCluster):
         return self.submit(UpdateNode(id=f"node{node}", availability=Availability.DRAIN, principal=TEST_USER, **options))
 
     def hold(self, node, **options):
-        """Return "held", or the code of the refusal."""
         copy = self.view.volumes_on(f"node{node}")[0]
-        result = self.submit(HoldCopy(name=copy.name, node=copy.node_id, **options))
-        return result.code if isinstance(result, Rejected) else "held"
+        return not isinstance(self.submit(HoldCopy(name=copy.name, node=copy.node_id, **options)), Rejected)
 
 
 @pytest.fixture(params=["slots", "plain", "numbered", "chained"])
@@ -182,27 +180,26 @@ def test_tasks_that_share_a_copy_are_drained_together():
 
 
 def test_backups_take_turns_with_each_other_and_with_drains(db):
-    assert db.hold(1, is_backup=True) == "held"
-    assert db.hold(2, is_backup=True) == "volume.member_missing"
+    assert db.hold(1, is_backup=True)
+    assert not db.hold(2, is_backup=True)
     db.drain(2)
     assert db.fewest == 3
     db.hold(1, is_held=False)
     assert db.fewest == 2
-    assert db.hold(3, is_backup=True) == "volume.member_missing"
+    assert not db.hold(3, is_backup=True)
     db.round(11 * MINUTE)
-    assert db.hold(3, is_backup=True) == "volume.member_lost"
-    assert db.hold(2, is_backup=True) == "held"
+    assert db.hold(3, is_backup=True)
     db.new_leader()
     assert not any(copy.holds for copy in db.view.volumes.values())
 
 
-def test_lost_member_holds_up_a_move_and_a_backup_but_no_restore(db):
+def test_lost_member_holds_up_a_move_but_no_backup(db):
     db.crash(3)
     db.release("v2")
     db.rounds(5)
-    assert db.hold(1) == "volume.member_missing"
-    assert db.hold(1, is_backup=True) == "volume.member_lost"
-    stop = RestartVolumeUsers(name=db.view.volumes_on("node1")[0].name, node="node1", reason="restore", principal=TEST_USER)
+    assert not db.hold(1)
+    assert db.hold(1, is_backup=True)
+    stop = RestartVolumeUsers(name=db.view.volumes_on("node1")[0].name, node="node1", reason="backup", principal=TEST_USER)
     assert not isinstance(db.submit(stop), Rejected)
 
 

@@ -21,7 +21,7 @@ from stackd.engine.update.rule import awaited_members
 MEMBER_MISSING = "volume.member_missing"
 
 RETURN_TIME = Duration(10 * MINUTE)
-"""Time after which a member that is starting, or whose node is drained, is no longer expected back soon."""
+"""Time after which a backup stops waiting for a member that is starting, or whose node is drained."""
 
 
 def check_drain(view: View, node_id: NodeId) -> None:
@@ -49,13 +49,9 @@ def hold_copy(draft: Draft, dirty: Dirty, given: HoldCopy) -> Applied:
             message = f"cannot move {copy.name}: the members {', '.join(one.name for one in users)} would stop at once"
             raise Refusal("volume.in_use", message, describe_override(draft, users[0].service, len(users) - 1))
         awaited = awaited_members(members, (task for one in users for task in one.serving))
-        if not awaited:
-            continue
-        wait, override = describe_wait(names_of(awaited)), describe_override(draft, awaited[0].service, len(awaited))
-        if not given.is_backup or any(_is_returning(draft, one) for one in awaited):
-            raise Refusal(MEMBER_MISSING, wait, override)
-        message = f"backups of {copy.name} would interrupt {users[0].name}, and are {wait}; {override}"
-        raise Refusal("volume.member_lost", message, "back up a dump, which needs no pause: set `x-stackd.backup.before`")
+        if any(not given.is_backup or _is_returning(draft, one) for one in awaited):
+            hint = describe_override(draft, awaited[0].service, len(awaited))
+            raise Refusal(MEMBER_MISSING, describe_wait(names_of(awaited)), hint)
     holds = tuple(sorted({*copy.holds, given.token} if given.is_held else {*copy.holds} - {given.token}))
     draft.put(replace(copy, holds=holds))
     dirty.mark_waiting(row.id for holder in copy.holders if (row := draft.service_named(holder.service)) is not None)
@@ -63,7 +59,7 @@ def hold_copy(draft: Draft, dirty: Dirty, given: HoldCopy) -> Applied:
 
 
 def _is_returning(view: View, member: Member) -> bool:
-    """Return False for a missing member that is lost or broken. A backup then fails at once, so that users learn of it."""
+    """Return False for a missing member that is lost or broken. Backups matter most then, so they don't wait for it."""
     if member.serving or any(copy.holds for copy in member.copies):
         return True
     if (rollout := current_rollout(view, member.service)) is not None and rollout.cause:
