@@ -53,7 +53,7 @@ class Lab:
         self._install(self.manager, f"--executor {executor}")
         if not self._has_node(self.manager):
             self.manager.stackd("cluster", "init", "--advertise-addr", self.manager.address)
-        if IMAGE not in self.manager.stackd("image", "ls"):
+        if IMAGE not in self.manager.stackd("image", "ls", "--pushed"):
             self.manager.stackd("image", "push", "--file", self.image_archive())
 
     def join_worker(self) -> None:
