@@ -19,7 +19,7 @@ from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import identity_of
 from stackd.manager.volumes.histories import cluster_ids, is_ours, later_trials, own_snapshots, pointer_of, recorded_snapshot
-from stackd.manager.volumes.owners import admin_facts, environment_of, owner_digests
+from stackd.manager.volumes.owners import environment_of, owner_digests
 
 AMBIGUOUS = "backup.snapshot.ambiguous"
 
@@ -137,8 +137,8 @@ def _why_attended(view: View, service: Service, entry: Snapshot, listing: Sequen
         origin = "" if _is_own(view, entry) else _foreign_origin(view, service, entry, listing)
     if origin:
         return f"its snapshot {entry.id} comes from {origin}, so an admin has to restore it"
-    if is_folder(entry.volume) and (_is_own(view, entry) or not admin_facts(view)):
-        return "outside a rebuild with a recovery key or cluster file, only an admin restores a host folder"
+    if is_folder(entry.volume) and _is_own(view, entry):
+        return "outside a rebuild, only an admin restores a host folder"
     if snapshot.dump is not None:
         return f"its snapshot {entry.id} has a dump that must be loaded, and its other files may be inconsistent"
     return ""
@@ -152,4 +152,4 @@ def _foreign_origin(view: View, service: Service, entry: Snapshot, listing: Sequ
         is_rebuild = entry.cluster in _rebuilt_clusters(view, service, listing)
     else:  # stackd 1.1 recorded only the source's name, which the clusters of several environments share
         is_rebuild = managing_source(view) is not None or not environment_of(view, source_of(view, service.stack))
-    return "" if is_rebuild else "another cluster, which isn't known to have had this one's key, repository and environment"
+    return "" if is_rebuild else "another cluster, which isn't known to have had this one's recovery key and environment"

@@ -6,7 +6,6 @@ import hashlib
 
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.declared_entries import declaration, managing_source
-from stackd.engine.state.model import Source
 from stackd.engine.state.values import PauseReason
 from stackd.engine.state.view import View
 from stackd.gitops.remote import repository_of
@@ -16,23 +15,11 @@ from stackd.manager.volumes.backup_policy import paused_schedules
 def owner_digests(view: View, source: str) -> list[str]:
     """Return what a cluster has in common with its rebuild: its recovery keys and the place of its cluster file, each combined
     with the environment of `source`. One match is enough, because a key can be replaced and a repository can move.
-
-    A cluster that has neither is known by the place of `source`. Stacks that were deployed by hand have only their names.
     """
-    facts = admin_facts(view)
-    if not facts and (row := view.sources.get(source)) is not None:
-        facts = [f"source {_place_of(row)}"]
+    facts = [key.recipient for key in declaration(view).recovery_keys]
+    if (file := managing_source(view)) is not None:
+        facts.append(f"{repository_of(file.location)} {file.ref} {file.path}")
     return [hashlib.sha256(f"{fact} {environment_of(view, source)}".encode()).hexdigest()[:16] for fact in facts]
-
-
-def admin_facts(view: View) -> list[str]:
-    """Return what only an admin can give a cluster to identify it: its recovery keys and the place of its cluster file."""
-    keys, file = [key.recipient for key in declaration(view).recovery_keys], managing_source(view)
-    return keys if file is None else [*keys, _place_of(file)]
-
-
-def _place_of(source: Source) -> str:
-    return f"{repository_of(source.location)} {source.ref} {source.path}"
 
 
 def environment_of(view: View, source: str) -> str:

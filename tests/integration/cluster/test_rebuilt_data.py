@@ -82,18 +82,3 @@ def test_a_rebuild_gets_the_data_that_a_rollback_chose_and_nothing_of_a_trial(tm
             site.run_printed(output, "backup resume")
             back_up()
             site.run("plan", "--rebuild", "--exit-code")
-
-
-def test_a_rebuild_by_hand_needs_no_key_or_cluster_file(tmp_path):
-    with network_of_hosts(1) as network:
-        site = Site(tmp_path, network)
-        site.repository.commit(a_stack({"backup": {"schedule": "0 0 1 7 *"}, "volumes": {"when_missing": "restore"}}))
-        with site.new_hosts(1):
-            deploy_from_git(site)
-            site.run("sync", "--wait")
-            in_database(site, "echo good > /mnt/rows")
-            site.run("volume", "backup", "shop_data")
-        with site.new_hosts(1):
-            deploy_from_git(site)
-            site.run("sync", "--wait")
-            assert in_database(site, "cat /mnt/rows") == ["good"]

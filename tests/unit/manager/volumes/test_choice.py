@@ -1,15 +1,13 @@
 """Which snapshot a cluster restores from a target that others have written to, and who may ask for it."""
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.backup.pointers import new_pointer
 from stackd.backup.snapshots import TRIAL_TAG
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import AddRecoveryKey, RecordRestore
-from stackd.engine.state.model import Source
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.values import SYSTEM, FileKey, Owner, SourceKind
+from stackd.engine.state.values import SYSTEM, FileKey
 from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.owners import owner_digests
 from tests.unit.engine.test_volumes import a_running_database
@@ -92,37 +90,3 @@ def test_a_pointer_ends_the_doubt_between_histories_unless_the_other_one_goes_on
     for listing in (both, (*both, pointer, a_snapshot(4, new.tags()))):
         with pytest.raises(Refused, match="several histories"):
             new.choose(*listing)
-
-
-class FromGit(Rebuild):
-    """A cluster without a cluster file, whose database comes from the source `main`."""
-
-    def __init__(self, has_key=False, location="https://git.example.com/ops.git", **source):
-        self.cluster = Rebuild().cluster if has_key else a_running_database()
-        self.cluster.put(Source(name="main", kind=SourceKind.GIT, location=location, **source))
-        self.cluster.put(replace(self.cluster.view.stacks.get("shop"), owner=Owner(source="main")))
-
-    def snapshot(self):
-        (owner,) = owner_digests(self.cluster.view, "main")
-        return a_snapshot(1, ("cluster:lost", "lineage:rows", "source:main", f"owner:{owner}"))
-
-
-@pytest.mark.parametrize("environment", ["", "production"])
-def test_a_rebuild_without_key_or_cluster_file_is_known_by_its_source(environment):
-    new = FromGit(location="git@git.example.com:ops", environment=environment)
-    assert new.choose(FromGit(environment=environment).snapshot()) == "s1"
-
-
-@pytest.mark.parametrize(
-    "other", [{"environment": "production"}, {"ref": "stable"}, {"path": "live"}, {"location": "/ops"}, {"has_key": True}]
-)
-def test_the_name_of_a_source_does_not_make_a_cluster_a_rebuild(other):
-    with pytest.raises(Refused, match="comes from another cluster"):
-        FromGit().choose(FromGit(**other).snapshot())
-
-
-def test_a_host_folder_is_restored_unattended_only_in_a_rebuild_that_an_admin_has_begun():
-    with_key, without = FromGit(has_key=True), FromGit()
-    assert with_key.choose(replace(with_key.snapshot(), label="/srv/db")) == "s1"
-    with pytest.raises(Refused, match="only an admin restores a host folder"):
-        without.choose(replace(without.snapshot(), label="/srv/db"))
