@@ -30,7 +30,7 @@ from stackd.simulation.fencing import STOP_GRACE_SECONDS
 from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.simulation.update_scenarios import UPDATE_SCENARIOS
-from stackd.spec.stack import FailureAction, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
+from stackd.spec.stack import FailureAction, Healthcheck, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
 
 Scenario = Callable[[ScenarioDriver], Awaitable[None]]
 
@@ -316,19 +316,28 @@ async def prepared_task_yields_its_node(driver: ScenarioDriver) -> None:
     task.
 
     The new spec fits only once, on one node. That place is taken for a replica whose old task is still running, when the other
-    replica's task exits.
+    replica's task exits. Its old version may not restart.
     """
     closed = driver.cluster.nodes[0]
     closed.host.description = msgspec.structs.replace(closed.host.description, features=())
     await driver.cluster.kill_agent(closed)
     driver.cluster.start_agent(closed)
-    await driver.deploy(a_service(replicas=2))
+    await driver.deploy(a_service(replicas=2, restart=RestartCondition.NONE))
     await driver.start_deploy(a_service(image="img:pulls-in-60s", replicas=2, port=30_000))
     await driver.until(lambda: driver.tasks_in(TaskState.PREPARING), "a replacement task is being prepared")
     (prepared,) = driver.tasks_in(TaskState.PREPARING)
     driver.crash(next(task for task in driver.tasks_in(TaskState.RUNNING) if task.slot != prepared.slot))
     await driver.until(lambda: prepared.id not in driver.cluster.view.tasks, "the prepared task is removed")
     await driver.cluster.submit(ScaleService(name="shop_web", replicas=1, principal=SYSTEM))
+    await driver.cluster.wait_converged()
+
+
+async def passed_check_prepares_more_tasks(driver: ScenarioDriver) -> None:
+    """Update a service one replica at a time. Once a new task has passed its health check, all others are prepared."""
+    await driver.deploy(a_service(replicas=4))
+    service, check = a_service(image="img:v2", replicas=4), Healthcheck(test=("CMD", "true"))
+    await driver.start_deploy(with_task(service, container=msgspec.structs.replace(service.task.container, healthcheck=check)))
+    await driver.until(lambda: len(driver.tasks_in(TaskState.READY)) == 3, "three tasks are prepared")
     await driver.cluster.wait_converged()
 
 
@@ -510,6 +519,7 @@ SCENARIOS: dict[str, Scenario] = {
         updated_task_completes,
         node_stops_matching_placement,
         prepared_task_yields_its_node,
+        passed_check_prepares_more_tasks,
         service_starts_with_empty_volume,
         docker_engine_is_down_for_minutes,
         docker_engine_fails_under_fenced_task,
