@@ -83,7 +83,7 @@ def _names_in_use(view: View) -> dict[ExternalKind, set[str]]:
     """Return, by kind, the object names used by unfinished tasks and by the current, previous and pending service specs."""
     digests = {task.spec for task in view.tasks.values() if not is_terminal(view.status_of(task.id).state)}
     for service in view.services.values():
-        if not service.removing:
+        if not service.is_shutting_down:
             digests.update((service.spec, service.submitted.spec))
             if service.previous is not None:
                 digests.add(service.previous.spec)
