@@ -115,7 +115,11 @@ def healthy_at(view: View, service: Service, task: Task) -> Instant:
     and otherwise after the monitor period. The image's own check counts only for a proven version.
     """
     has_check = is_checked(view, task) if task.early_check is EarlyCheck.RUN else has_health_check(spec_of(view, task.spec))
-    return ready_at(view, task) if has_check else monitor_end(view, service, ready_at(view, task))
+    start, rollout = ready_at(view, task), view.rollouts.get(service.id)
+    end = start if has_check else monitor_end(view, service, start)
+    if rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and start <= rollout.completed_at:
+        return min(end, after(start, service.settings.rollback.monitor_ns))  # the end of the rollback takes nothing back
+    return end
 
 
 def proves(view: View, service: Service, rollout: Rollout, started: Sequence[tuple[Slot, Task]]) -> bool:
