@@ -237,7 +237,8 @@ def open_revisions(view: View, stacks: Set[str], new: Set[str] = frozenset()) ->
     latest = [latest_revision(view, source) for source in {row.owner.source for row in rows} if source]
     latest += [view.revisions.get(row.revision) for row in rows if not row.owner.source]
     released = {one.revision for row in rows for one in view.stored_releases(row.name)[-1:]}
-    latest += [row for row in map(view.revisions.get, released) if row is not None and row.changed]
+    earlier = filter(None, map(view.revisions.get, released))
+    latest += [row for row in earlier if row.changed and row.state is not RevisionState.SUPERSEDED]
     found |= {row.id: row for row in latest if row is not None and row.finished_at and not _is_final(view, row)}
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
 
