@@ -136,12 +136,12 @@ class FakeController:
         check = resolve_health_check(self._context.spec.container.healthcheck)
         if on_checking is not None and check is not None:
             on_checking(check.first_interval_ns)
-        if until_listening is not None and check is None:
-            await first_of(until_listening(_handle(container)), container.ended.wait())
-            if not container.running:
-                raise TaskExitedError(_exit(container) or _GONE)
         lag = self._behaviour.regular_check_seconds
         await self._wait_healthy(container, container.healthy_at + (0.0 if early else lag))
+        if until_listening is not None:
+            await first_of(until_listening(_handle(container), is_healthy=check is not None), container.ended.wait())
+            if not container.running:
+                raise TaskExitedError(_exit(container) or _GONE)
         return dataclasses.replace(_handle(container), is_early=early and lag > 0)
 
     async def _wait_healthy(self, container: Container, noticed_at: float) -> None:

@@ -49,7 +49,7 @@ def planned(run, advance):
         ("usual", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
         ("usual.defaults.volume", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
         ("usual.defaults", READY, "go to ready tasks throughout", True),
-        ("start-first", "", "go to ready tasks throughout", True),
+        ("start-first", READY, "go to ready tasks throughout", True),
     ],
 )
 def test_a_plan_foretells_the_outcome_and_its_conditions(shape, ready, requests, survives_crash):

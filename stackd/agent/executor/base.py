@@ -8,7 +8,7 @@ Engine are passed on unchanged.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -122,8 +122,11 @@ class AdoptedTask:
 OnChecking = Callable[[Duration], None]
 """Called when a task's program has started and has a health check to pass, with the interval of its first regular checks."""
 
-UntilListening = Callable[[TaskHandle], Coroutine[None, None, bool]]
-"""Awaited in place of a health check, before a task gets traffic. It is cancelled if the task's program exits."""
+
+class UntilListening(Protocol):
+    """Awaited before a task gets traffic, and after its health check if it has one. It is cancelled if the program exits."""
+
+    async def __call__(self, handle: TaskHandle, *, is_healthy: bool) -> bool: ...
 
 
 class Controller(Protocol):

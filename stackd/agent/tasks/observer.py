@@ -100,7 +100,7 @@ class TaskObserver:
         status = self._task.status
         if missing != status.missing_ports or (sockets != status.listeners and self._may_report(is_new=True)):
             message = describe_missing(sockets, missing)
-            self._report(replace(status, pid=pid, listeners=sockets, missing_ports=missing, message=message))
+            self._report(replace(status, pid=pid, listeners=sockets, missing_ports=missing, message=message, failed_check=""))
 
     async def last_lines(self) -> tuple[str, ...]:
         """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""

@@ -116,7 +116,7 @@ class TaskOperations:
         self._task.transition(TaskState.RUNNING, "started", handle=handle)
 
     async def _until_ready(self) -> TaskHandle:
-        """Start the program, and wait for its health check or its listeners. It may get traffic before the wait is over."""
+        """Start the program, and wait for its health check and its listeners. It may get traffic before the wait is over."""
         early_check, wait = self._task.assignment.early_check, ListenerWait(self._task, self._controller, self._observer)
         until_listening = wait.until_listening if self._task.assignment.awaited else None
         start = partial(self._controller.start, self._count_oom_kills, until_listening=until_listening)

@@ -78,7 +78,7 @@ def _served_by(view: View, task: Task) -> set[str]:
 
 
 def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | None:
-    """Return the ports on which a task must listen unless it has a health check, or None if there are none."""
+    """Return the ports on which a task must listen, or None if there are none."""
     if not task.must_serve or lends_network(view, service):
         return None
     targets = port_targets(view, _version_of(service, task), with_routes=bool(task.attachments))
@@ -86,6 +86,7 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
         return None
     return AwaitedPorts(
         ports=tuple(sorted(ports)),
+        moved=tuple(sorted(port for port in ports if str(port) not in task.must_serve)),
         is_restart=not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task),
         is_alone=bool(view.status_of(task.id).missing_ports) and not view.ledger.running.count(service.id),
         loading_ns=loading_time(view, service, task) if routers_of(view, service) else Duration(0),

@@ -15,14 +15,16 @@ PORTS_NAMED = 4
 
 
 class AwaitedPorts(Record):
-    """The TCP ports on which a task without a health check must listen before its node reports it as running.
+    """The TCP ports on which a task must listen before its node reports it as running.
 
+    - `moved`: those of the `ports` on which its predecessor didn't serve.
     - `is_restart`: no release and no other task depends on the result, so the wait has a limit.
     - `is_alone`: its service has no running task, so a part of the ports is better than none.
     - `loading_ns`: the time for which it must then stay up.
     """
 
     ports: tuple[int, ...]
+    moved: tuple[int, ...] = ()
     is_restart: bool = False
     is_alone: bool = False
     loading_ns: Duration = Duration(0)

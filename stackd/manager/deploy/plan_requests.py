@@ -50,8 +50,11 @@ def describe_requests(view: View, service: Service, started: Sequence[Task], *, 
 
 
 def _awaited(view: View, service: Service, started: Sequence[Task]) -> set[int]:
-    alike = {task.must_serve: task for task in started if not is_checked(view, task)}
-    return {port for task in alike.values() if (awaited := awaited_ports(view, service, task)) for port in awaited.ports}
+    ports = set[int]()
+    for (_, has_check), task in {(task.must_serve, is_checked(view, task)): task for task in started}.items():
+        if (awaited := awaited_ports(view, service, task)) is not None:
+            ports.update(awaited.moved if has_check else awaited.ports)
+    return ports
 
 
 def _older_node(view: View, nodes: Sequence[str]) -> str:

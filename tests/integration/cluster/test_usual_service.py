@@ -75,8 +75,8 @@ class Site:
         web = self.service(next(self._releases), "127.0.0.1" if kind == "unreachable" else "0.0.0.0")
         web["command"][-1] = self.crashing_argument if kind == "crash" else web["command"][-1]
         web["deploy"] = {"placement": {"constraints": [f"node.hostname == {self._node}"]}}
-        web["x-stackd"] = {"route": {"host": f"{self.name}.test", "port": self.port, "tls": "off"}}
-        web["x-stackd"] |= {"update": {"progress_deadline": deadline}} if kind == "unreachable" else {}
+        web["x-stackd"] = {"route": {"host": f"{self.name}.test", "port": self.port + (kind == "mistyped"), "tls": "off"}}
+        web["x-stackd"] |= {"update": {"progress_deadline": deadline}} if kind in ("unreachable", "mistyped") else {}
         top = {"defaults": "1.2"} if self._has_line else {"executor": "container"}
         file = self._cluster[0].home / f"{self.name}.yaml"
         file.write_text(json.dumps({"name": self.name, "x-stackd": top, "services": {"web": web}, "volumes": {"data": {}}}))
@@ -152,6 +152,14 @@ class Gunicorn(Site):
         return {"image": "app:1", "command": command, "environment": {"GREETING": f"release {number}"}}
 
 
+class Checked(Gunicorn):
+    """Its health check asks localhost, as most do, so it passes even if nobody else can connect."""
+
+    def service(self, number, address):
+        test = ["CMD", "python3", "-c", f"import socket; socket.create_connection(('127.0.0.1', {self.port}))"]
+        return super().service(number, address) | {"healthcheck": {"test": test, "interval": "1s", "start_period": "1m"}}
+
+
 class Gitea(Site):
     """Each visit adds a label to an organization, so the database counts the requests that were delivered."""
 
@@ -223,3 +231,17 @@ class TestReleases:
             site.roll_back_as_told(output)
             assert site.visits() == len(sent)
         run(three_nodes, "stop", site.name)
+
+
+@pytest.mark.long
+@pytest.mark.needs("docker", "git", "gitea")
+@pytest.mark.parametrize("executor", NODE_OF)
+def test_a_healthy_release_that_its_route_cannot_reach_is_rolled_back(three_nodes, executor):
+    site = Checked(three_nodes, NODE_OF[executor], has_line=True)
+    site.install()
+    with site.losing_no_request():
+        site.release()
+        assert site.cause_of("unreachable") in site.release("unreachable")
+        assert "listens on 0.0.0.0:8000, but not on 0.0.0.0:8001" in site.release("mistyped")
+    assert site.request("/")[1] == "release 2"
+    run(three_nodes, "stop", site.name)

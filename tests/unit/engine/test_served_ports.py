@@ -43,7 +43,7 @@ def awaited_by_newest(cluster):
 def test_a_release_awaits_its_own_targets_of_the_ports_that_were_served(before, listening, after, expected):
     cluster = serving(publishing("v1", before), listening)
     cluster.run(publishing("v2", after))
-    assert awaited_by_newest(cluster) == AwaitedPorts(ports=expected)
+    assert awaited_by_newest(cluster) == AwaitedPorts(ports=expected, moved=tuple(set(expected) - set(listening)))
 
 
 @pytest.mark.parametrize(("protocol", "options"), [("udp", {}), ("tcp", {"address": "::1"}), ("tcp", {"level": 7})])

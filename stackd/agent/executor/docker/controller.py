@@ -97,7 +97,7 @@ class DockerController:
                 confine_running(container, has_score=bool(self._context.spec.container.oom_score_adj))
             await self._host.ports.resume(task.id, task.service, self._context.spec, container)
             await self._host.container_networks.connect_and_release(self._context, container)
-            if container.health == "healthy" or not (container.health or task.awaited):
+            if not task.awaited and (not container.health or container.health == "healthy"):
                 await self._announce(container)
             else:
                 self._unannounced = container
@@ -165,10 +165,9 @@ class DockerController:
             is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early=early)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
-            if until_listening is not None:
-                await self._wait_for_probe(
-                    self._host.watch.track(container.id), on_oom_kills, until_listening(container.handle)
-                )
+        if until_listening is not None:
+            listening = until_listening(container.handle, is_healthy=bool(container.health))
+            await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
         await self._open(container)
         return replace(container.handle, is_early=is_early)
 
@@ -395,26 +394,36 @@ class DockerController:
         check = self._context.spec.container.healthcheck
         start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
         if early or start_interval:
-            await self._wait_for_probe(watched, on_oom_kills, passes_early(self._engine, self._container, start_interval))
+            probe = passes_early(self._engine, self._container, start_interval)
+            await self._wait_for_probe(watched, on_oom_kills, probe, or_healthy=True)
         else:
-            await self._wait_healthy(watched, on_oom_kills, lambda: False)
+            await self._wait_until(watched, on_oom_kills, lambda: watched.health == "healthy")
         return watched.health != "healthy"
 
     async def _wait_for_probe(
-        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, probe: Coroutine[None, None, bool]
+        self,
+        watched: WatchedContainer,
+        on_oom_kills: Callable[[int], None] | None,
+        probe: Coroutine[None, None, bool],
+        *,
+        or_healthy: bool,
     ) -> None:
-        """Wait until stackd's own `probe` returns True, or Docker's health check passes. Raises TaskExitedError."""
+        """Wait until stackd's own `probe` returns True or, with `or_healthy`, Docker's check passes. Raises TaskExitedError."""
         probing = asyncio.create_task(probe)
         probing.add_done_callback(lambda _: watched.notify())
         try:
-            await self._wait_healthy(watched, on_oom_kills, lambda: probing.done() and probing.result())
+            await self._wait_until(
+                watched,
+                on_oom_kills,
+                lambda: (or_healthy and watched.health == "healthy") or (probing.done() and probing.result()),
+            )
         finally:
             probing.cancel()
 
-    async def _wait_healthy(
-        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, has_passed_early: Callable[[], bool]
+    async def _wait_until(
+        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, is_ready: Callable[[], bool]
     ) -> None:
-        """Wait until the health check passes. Raises TaskExitedError if the container exits or becomes unhealthy first."""
+        """Wait until a starting container `is_ready`. Raises TaskExitedError if it exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
             self._report_oom_kills(watched, on_oom_kills)
@@ -423,7 +432,7 @@ class DockerController:
                 raise TaskExitedError(await self._exit(watched))
             if watched.health == "unhealthy" and kills_unhealthy(self._context):
                 raise TaskExitedError(await self._stop_unhealthy(watched))
-            if watched.health == "healthy" or has_passed_early():
+            if is_ready():
                 return
             await change.wait()
 

@@ -185,8 +185,10 @@ class ProcessController:
                 self._startup = None
         elif self._gets_connections:
             await self._until_ready(pid)
-        if self._check is None and until_listening is not None:
-            await first_of(until_listening(handle), self._watch_memory(monitor, on_oom_kills))
+        if until_listening is not None:
+            await first_of(
+                until_listening(handle, is_healthy=self._check is not None), self._watch_memory(monitor, on_oom_kills)
+            )
             if not monitor.running:
                 raise TaskExitedError(await self._exit())
         if self._is_published:

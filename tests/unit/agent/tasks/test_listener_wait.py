@@ -91,7 +91,14 @@ CHECKED = TaskSpec(container=ContainerSpec(image="img:v1", healthcheck=Healthche
             id="crash while loading",
         ),
         pytest.param(WEB, {"sockets": None}, 7, TaskState.RUNNING, id="unknown sockets"),
-        pytest.param(WEB, {"sockets": (), "spec": CHECKED}, 1, TaskState.RUNNING, id="health check"),
+        pytest.param(WEB, {"sockets": (), "spec": CHECKED}, 1, TaskState.RUNNING, id="healthy standby"),
+        pytest.param(
+            replace(WEB, moved=(80,), loading_ns=3 * SECOND),
+            {"sockets": on(80), "spec": CHECKED},
+            1,
+            TaskState.RUNNING,
+            id="healthy on a moved port",
+        ),
         pytest.param(replace(WEB, is_restart=True), {"sockets": ()}, RESTART_SECONDS + 2, TaskState.RUNNING, id="restart"),
     ],
 )
@@ -100,5 +107,15 @@ def test_other_ends_of_the_wait(awaited, options, seconds, state):
         async with starting(host, awaited, **options) as bench:
             await asyncio.sleep(seconds)
             assert bench.states()[-2:] == [TaskState.STARTING, state]
+
+    scenario(main)
+
+
+@pytest.mark.parametrize(("awaited", "sockets"), [(WEB, on(80, "127.0.0.1")), (replace(WEB, moved=(80,)), on(8000))])
+def test_a_health_check_excuses_neither_a_loopback_address_nor_a_mistyped_port(awaited, sockets):
+    async def main(host):
+        async with starting(host, awaited, CHECKED, sockets=sockets) as bench:
+            await asyncio.sleep(7)
+            assert (bench.runner.status.is_ready, bench.runner.status.missing_ports) == (False, (80,))
 
     scenario(main)
