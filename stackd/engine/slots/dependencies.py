@@ -143,8 +143,8 @@ def _completed(view: View, service: Service) -> int:
 def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
     """Yield the time from which each running task of the service counts as healthy for `depends_on`."""
     for task in view.each_task_of_service(service.id):
-        if running_of(task, view.status_of(task.id)) is not None:
-            yield healthy_at(view, service, task)
+        if running_of(task, view.status_of(task.id)) is not None and (at := healthy_at(view, service, task)) is not None:
+            yield at
 
 
 def _next_healthy_at(view: View, service: Service, dependency: Dependency) -> Instant:

@@ -110,16 +110,17 @@ def takes_over_at(view: View, service: Service, slot: Slot, task: Task) -> Insta
     return early_failure_end(view, service, ready_at(view, task))
 
 
-def healthy_at(view: View, service: Service, task: Task) -> Instant:
+def healthy_at(view: View, service: Service, task: Task) -> Instant | None:
     """Return the time from which a task that became ready meets `depends_on: service_healthy`: at once with a health check,
-    and otherwise after the monitor period. The image's own check counts only for a proven version.
+    and otherwise after the monitor period. The image's own check counts only for a proven version. Return None until the
+    node has confirmed that period.
     """
     has_check = is_checked(view, task) if task.early_check is EarlyCheck.RUN else has_health_check(spec_of(view, task.spec))
     start, rollout = ready_at(view, task), view.rollouts.get(service.id)
     end = start if has_check else monitor_end(view, service, start)
     if rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and start <= rollout.completed_at:
         return min(end, after(start, service.settings.rollback.monitor_ns))  # the end of the rollback takes nothing back
-    return end
+    return end if has_check or is_confirmed(view, service, task) else None
 
 
 def proves(view: View, service: Service, rollout: Rollout, started: Sequence[tuple[Slot, Task]]) -> bool:

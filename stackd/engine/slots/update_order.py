@@ -224,4 +224,4 @@ def _healthy_since(view: View, service: Service, task: Task) -> Instant | None:
     if not status.running_at:
         return None
     at = healthy_at(view, service, task)
-    return None if is_terminal(status.state) and status.at < at else at
+    return None if at is None or (is_terminal(status.state) and status.at < at) else at

@@ -8,7 +8,7 @@ from stackd.engine.admit.inputs import RollbackService, SetStopped, Wake
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
-from stackd.spec.stack import FailureAction, Healthcheck, UpdateConfig, UpdateOrder
+from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Healthcheck, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, once, settings
 
 CHECK = Healthcheck(test=("CMD", "true"))
@@ -250,6 +250,16 @@ def test_a_version_is_proven_only_when_the_node_confirms_that_its_task_still_run
     assert site.untouched == 2
     site.report(task, TaskState.RUNNING, unconfirmed_ns=5 * SECOND)  # a restarted agent reads the status that it had saved
     assert not site.view.status_of(task.id).unconfirmed_ns
+
+
+def test_a_dependency_without_a_health_check_is_healthy_only_when_its_node_confirms_it():
+    site = SilentSite(level=8)
+    needs_db = settings(depends_on=(Dependency(service="db", condition=DependencyCondition.HEALTHY),))
+    site.deploy(("db", a_spec("v2"), settings(update=UpdateConfig())), ("app", a_spec("v1"), needs_db))
+    site.wait(14)
+    assert not site.tasks("shop_app")
+    site.report(site.running("shop_db")[0], TaskState.RUNNING, unconfirmed_ns=0)
+    assert site.tasks("shop_app")
 
 
 def test_nothing_waits_for_a_confirmation_that_older_managers_cannot_store():
