@@ -143,7 +143,7 @@ async def release(run, kind, port_change=0):
 for _kind in ("good", "crash", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
 operation("sick", lambda run: run.shape.has_check)(partial(release, kind="sick"))
-operation("unreachable", lambda run: run.shape.listens)(partial(release, kind="unreachable"))
+operation("unreachable", lambda run: run.shape.has_route)(partial(release, kind="unreachable"))
 # Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))
 # A wrong build passes its health check, but answers requests with errors. Only a smoke test or a canary can notice that,

@@ -310,7 +310,7 @@ class SimulatedWorld:
         start, lag = HEALTHY_SECONDS * has_check, 3 * shape.on_docker * has_check
         watched = start + lag + shape.monitor
         lifetime = {"late-crash": watched - 1, "slow-crash": watched + 1}.get(build.kind)
-        sockets = (ListeningSocket(port=build.port, address="0.0.0.0"),) if role == "web" and shape.has_route else None
+        sockets = _sockets_of(build) if role == "web" and shape.has_route else None
         return ImageBehaviour(
             start_seconds=start, regular_check_seconds=lag, exits_after=lifetime, exit_code=1, sockets=sockets
         )
@@ -372,10 +372,13 @@ class SimulatedWorld:
             self.cluster.nodes[node].reboot()
 
 
+def _sockets_of(build):
+    return (ListeningSocket(port=build.port, address="127.0.0.1" if build.kind == "unreachable" else "0.0.0.0"),)
+
+
 def _listening_behaviour(build, watched_seconds):
-    socket = ListeningSocket(port=build.port, address="127.0.0.1" if build.kind == "unreachable" else "0.0.0.0")
     lifetime = {"crash": 1, "late-crash": watched_seconds - 1, "slow-crash": watched_seconds + 1}.get(build.kind)
-    return ImageBehaviour(sockets=(socket,), listen_seconds=HEALTHY_SECONDS, exits_after=lifetime, exit_code=1)
+    return ImageBehaviour(sockets=_sockets_of(build), listen_seconds=HEALTHY_SECONDS, exits_after=lifetime, exit_code=1)
 
 
 def _definition(container, settings):

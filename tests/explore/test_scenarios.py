@@ -59,6 +59,7 @@ SCENARIOS = {
     "web.docker.at-once.monitor.rollback slow-crash +add-service": "a later crash doesn't reopen an overtaken commit",
     "web.no-check.at-once.volume.route relabel": "requests wait during a release although one replica has no node",
     "web.volume lose-node scale-down": "scaling down removes the replica whose data is away",
+    "start-first unreachable": "a health check of localhost doesn't excuse a task that nobody else can reach",
     "usual lose-node +return-node": "after a reboot, a task gets requests only once it listens",
     "moved-data restore-cluster stop": "a stop reaches a task that the restored cluster doesn't know",
 }
