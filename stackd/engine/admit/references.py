@@ -38,7 +38,9 @@ def services_using(view: View, kind: ExternalKind, name: str) -> list[str]:
     return sorted(
         service.name
         for service in view.services.values()
-        if not service.removing and (row := view.specs.get(service.spec)) is not None and name in names_in(row.spec, kind)
+        if not service.is_shutting_down
+        and (row := view.specs.get(service.spec)) is not None
+        and name in names_in(row.spec, kind)
     )
 
 

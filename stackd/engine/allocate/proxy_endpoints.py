@@ -30,7 +30,7 @@ def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
         return
     has_changed = any(ingress_ports(draft.former(Node, id)) != ingress_ports(draft.nodes.get(id)) for id in draft.changed(Node))
     ids: Iterable[str] = [row.id for row in draft.services.values()] if has_changed else dirty.services
-    services = [row for id in ids if (row := draft.services.get(id)) is not None and not row.removing]
+    services = [row for id in ids if (row := draft.services.get(id)) is not None and not row.is_shutting_down]
     routed = [service for service in services if routes_of(draft, service)]
     if not routed and not has_changed:
         return

@@ -21,10 +21,10 @@ from stackd.engine.admit.inputs import (
     UpdateFile,
 )
 from stackd.engine.state.manifest import FileManifest
-from stackd.engine.state.model import Blob
+from stackd.engine.state.model import ENTRY_LABEL, Blob
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.digest import blob_digest
-from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, TaskSpec
+from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, Route, TaskSpec
 from tests.support.builders.engine import BAD, NO_WAIT, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, a_spec_on, run_on
 
@@ -439,3 +439,13 @@ def test_secret_with_a_driver_is_rejected() -> None:
     file = FileManifest(name=PASSWORD, digest=blob_digest(b""), driver="vault")
     reply = ToyCluster().deploy(("web", a_spec(), settings()), objects={"secrets": (file,)})
     refused(reply, "deploy.secret.driver")
+
+
+def test_a_config_cannot_be_removed_while_a_renamed_service_still_serves_with_it():
+    cluster, blob, routed = ToyCluster(nodes=0), content("site"), settings(routes=(Route(host="shop.test", port=80),))
+    cluster.join(1, labels={ENTRY_LABEL: "on"})
+    cluster.submit(StageContent(blobs=(blob,)))
+    cluster.deploy(("web", reading(ref(SITE, blob)), routed), objects={"configs": (a_file(SITE, blob),)})
+    cluster.settle()
+    cluster.deploy(("site", a_spec(BAD), routed))
+    assert "shop_web is using it" in refused(remove(cluster, ExternalKind.CONFIG, SITE), "object.in_use").message

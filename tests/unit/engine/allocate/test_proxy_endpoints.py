@@ -7,7 +7,7 @@ from stackd.base.records import pairs
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.spec.stack import Route
-from tests.support.builders.engine import TEST_USER, ToyCluster, settings
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import FRONT, a_spec_on, addresses_in_use, status_of
 
 ROUTED = settings(2, routes=(Route(host="app.test", port=80),))
@@ -71,3 +71,13 @@ def test_ingress_proxy_addresses_survive_a_snapshot_restore() -> None:
     cluster.deploy(("web", a_spec_on("shop_front"), ROUTED), objects={"networks": (FRONT,)})
     cluster.restore()
     assert nodes_with_proxy_endpoint(cluster) == ["node1"]
+
+
+def test_a_new_ingress_node_reaches_a_renamed_service_that_still_serves():
+    cluster = ToyCluster(2)
+    set_ingress_label(cluster, 1)
+    cluster.deploy(("web", a_spec_on("shop_front"), ROUTED), objects={"networks": (FRONT,)})
+    cluster.settle()
+    cluster.deploy(("site", a_spec(BAD), ROUTED))
+    set_ingress_label(cluster, 2)
+    assert nodes_with_proxy_endpoint(cluster) == ["node1", "node2"]
