@@ -90,8 +90,7 @@ class DockerHosts:
 
     def remove_containers(self) -> None:
         for engine in self.engines:
-            if left := engine.docker("ps", "--all", "--quiet").split():
-                engine.docker("rm", "--force", "--volumes", *left)
+            engine.remove_containers()
 
 
 @contextlib.contextmanager

@@ -74,8 +74,7 @@ def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[DockerHarness]:
     try:
         yield bench
     finally:
-        if bench.containers():
-            dockerd.docker("rm", "--force", "--volumes", *bench.containers())
+        dockerd.remove_containers(bench.containers)
         shutil.rmtree(bench.memory, ignore_errors=True)
         RelayManager(tmp_path / "docker/relays").reopen()  # stops the unused relays
         asyncio.run(_without_networks(tmp_path / "docker"))

@@ -157,8 +157,8 @@ class ClusterNode(RunningNode):
                 self._process.kill()
             self._process.wait()
         self.eventually(self._is_killed, "no process is left")
-        if self.engine is not None and (containers := self.containers()):
-            self.engine.docker("rm", "--force", "--volumes", *containers)
+        if self.engine is not None:
+            self.engine.remove_containers(self.containers)
         self._end_proxy()
         self._end_encryption()
         self._unmount()

@@ -24,7 +24,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -136,7 +136,7 @@ class PrivateDockerd:
         try:
             if self._process is None or self._process.poll() is not None:
                 self.start()
-            self._remove_containers()
+            self._remove_containers_and_networks()
         finally:
             self.stop()
             self._remove_network()
@@ -157,6 +157,22 @@ class PrivateDockerd:
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)}: {done.stderr.decode().strip()}")
         return done.stdout.decode()
+
+    def remove_containers(self, find: Callable[[], list[str]] | None = None) -> None:
+        """Remove the containers that `find` lists, or all. Wait for removals that Swarm or a killed daemon has begun."""
+
+        def are_removed() -> bool:
+            containers = find() if find else self.docker("ps", "--all", "--quiet").split()
+            try:
+                if containers:
+                    self.docker("rm", "--force", "--volumes", *containers)
+            except RuntimeError as error:
+                if "already in progress" not in str(error):
+                    raise
+                return False
+            return True
+
+        wait_until(are_removed, STOP_SECONDS, "the containers were not removed")
 
     def inspect(self, container: str) -> Any:
         return json.loads(self.docker("inspect", container))[0]
@@ -214,19 +230,8 @@ class PrivateDockerd:
         wait_until(over, STOP_SECONDS, "containerd did not exit")
         pid_file.unlink(missing_ok=True)
 
-    def _remove_containers(self) -> None:
-        def are_removed() -> bool:
-            containers = self.docker("ps", "--all", "--quiet").split()
-            try:
-                if containers:
-                    self.docker("rm", "--force", "--volumes", *containers)
-            except RuntimeError as error:
-                if "already in progress" not in str(error):  # Swarm removes the containers of its tasks too
-                    raise
-                return False
-            return True
-
-        wait_until(are_removed, STOP_SECONDS, "the containers were not removed")
+    def _remove_containers_and_networks(self) -> None:
+        self.remove_containers()
         self.docker("network", "prune", "--force")  # their bridges would outlive dockerd
 
     def _make_network(self) -> None:

@@ -346,8 +346,8 @@ class RunningNode:
         for pid in self._processes():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        if self.engine is not None and (containers := self.containers()):
-            self.engine.docker("rm", "--force", "--volumes", *containers)
+        if self.engine is not None:
+            self.engine.remove_containers(self.containers)
         for interface in self._interfaces():
             subprocess.run(["ip", "link", "delete", interface], check=False, capture_output=True)
 
