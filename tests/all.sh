@@ -21,6 +21,7 @@ longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/re
 selection="not basic"
 [ -z "${STACKD_LONG:-}" ] || selection=long
 reports=$(mktemp -d)
+touch "$reports"/.{passed,failed}
 declare -A groups=() # process IDs by name
 failed=0
 
@@ -49,13 +50,13 @@ wait_until_at_most() { # COUNT: report groups as they end, and show the progress
 }
 
 report() { # NAME: show the output of a group that has ended, and add its result to the summary
-  local code=0
+  local code=0 summary=$reports/.passed
   wait "${groups[$1]}" || code=$?
   unset "groups[$1]"
   if [ "$code" -eq 5 ] && grep -aq ' deselected' "$reports/$1"; then code=0; fi # a folder without tests of this kind
-  [ "$code" -eq 0 ] || failed=$code
+  [ "$code" -eq 0 ] || failed=$code summary=$reports/.failed
   cat "$reports/$1"
-  { echo "$1: exit code $code"; grep -aE '^(FAILED|ERROR|SKIPPED) .*tests/|^=+ .* in [0-9.]+s' "$reports/$1"; } >>"$reports/.summary"
+  { echo "$1: exit code $code"; grep -aE '^(FAILED|ERROR|SKIPPED) .*tests/|^=+ .* in [0-9.]+s' "$reports/$1"; } >>"$summary"
 }
 
 clean_up() {
@@ -94,5 +95,5 @@ if [[ $parts == *integration* ]]; then
 fi
 
 echo "Results of all groups:"
-cat "$reports/.summary"
+cat "$reports"/.{passed,failed}
 exit "$failed"
