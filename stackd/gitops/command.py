@@ -20,6 +20,7 @@ from stackd.base.truncation import truncate_middle
 from stackd.gitops.credentials import CredentialFiles, Credentials
 from stackd.gitops.remote import Remote
 from stackd.util import oom_score
+from stackd.util.subprocesses import reap
 
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
 """Maximum output of one git command, enough to list a tree of several hundred thousand files."""
@@ -95,7 +96,7 @@ class GitCommand:
             message = f"git {arguments[0]} timed out after {self._timeout_seconds:g} s"
             raise StackdError("source.git.timeout", message, retry=Retry.LATER) from exc
         finally:
-            await _reap(process)
+            await _kill(process)
         if status not in success:
             raise _failure(arguments[0], status, stderr.decode(errors="replace"), file_limit_bytes)
         return output
@@ -133,7 +134,7 @@ class GitCommand:
         except FileNotFoundError as exc:
             raise StackdError("source.git.missing", "git is not installed on this host", hint="install git") from exc
         except asyncio.CancelledError:
-            await _reap(await starting)
+            await _kill(await starting)
             raise
 
 
@@ -148,12 +149,12 @@ async def _read_stream(stream: asyncio.StreamReader | None) -> bytes:
     return bytes(data)
 
 
-async def _reap(process: asyncio.subprocess.Process) -> None:
+async def _kill(process: asyncio.subprocess.Process) -> None:
     """Kill the process group of a command that is still running (including ssh or a remote helper), and wait for it."""
     if process.returncode is None:
         with contextlib.suppress(ProcessLookupError):  # the process has just exited
             os.killpg(process.pid, signal.SIGKILL)
-    await process.wait()
+    await reap(process)
 
 
 def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) -> StackdError:

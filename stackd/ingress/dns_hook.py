@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stackd.base.errors import StackdError
+from stackd.util.subprocesses import reap
 
 HOOK_TIMEOUT_SECONDS = 300.0
 """Timeout for the user's program that adds or removes ACME TXT records. Some such programs wait until the record has reached
@@ -77,7 +78,7 @@ async def run_command(title: str, command: Sequence[str], stdin: bytes = b"") ->
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # also kills the hook's child processes
-            await process.wait()
+        await reap(process)
     if process.returncode:
         last_line = output.decode(errors="replace").strip().rpartition("\n")[2][:_MAX_OUTPUT_CHARS]
         raise HookFailed(f"{title} failed: {last_line or f'exit code {process.returncode}'}")

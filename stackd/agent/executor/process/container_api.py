@@ -24,6 +24,7 @@ from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault
 from stackd.base.time import Instant
+from stackd.util.subprocesses import reap
 
 _SCRIPT = str(Path(monitor.__file__).with_name("archive.py"))
 _CHUNK = 64 * 1024
@@ -265,4 +266,4 @@ class ArchiveTransfer:
         if self._process.returncode is None and not self._is_ended:
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
-        await self._process.wait()
+        await reap(self._process)

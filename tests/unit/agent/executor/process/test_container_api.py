@@ -117,3 +117,18 @@ def test_archive_helper_imports_no_modules_from_the_task_filesystem(tmp_path: Pa
     for text in ("GET archive?path=/", "GET archive?path=/missing", "PUT archive?path=/missing"):
         call_api(text, task)
     assert not (tmp_path / "trapped").exists()
+
+
+@pytest.mark.needs("root")
+def test_a_copy_that_is_abandoned_with_unread_output_ends(tmp_path):
+    (tmp_path / "large").write_bytes(bytes(3_000_000))
+
+    async def main():
+        transfer = handle_request(read_request("GET archive?path=/large"), a_task(tmp_path))
+        await anext(transfer.output())
+        await asyncio.sleep(0.5)  # the helper fills the buffers
+        closing = asyncio.create_task(transfer.close())
+        await asyncio.wait([closing], timeout=20)
+        assert closing.done()
+
+    asyncio.run(main())
