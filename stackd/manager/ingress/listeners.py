@@ -5,7 +5,7 @@ They describe the program, so a task keeps those of its own version while an upd
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -26,45 +26,54 @@ def default_port(view: View, service: Service, image_port: int) -> int:
 
 
 class TaskListeners:
-    """Finds the tasks that serve one route of a service differently than its `router` and resolved `port` say."""
+    """Finds the tasks that serve a route differently than its router says. Valid until the view changes.
 
-    def __init__(self, view: View, service: Service, router: Router, port: int) -> None:
+    Two versions of a service are compared once for all their routes.
+    """
+
+    def __init__(self, view: View) -> None:
         self._view = view
-        self._service = service
-        self._key = _key(router)
-        self._usual = _listener(router, port)
-        self._wanted = DesiredSpec(view, service) if service.spec in view.specs else None
-        self._has_port = bool(router.route.port)
-        self._known: dict[tuple[str, int], Listener] = {}
+        self._changes: dict[tuple[str, str, int, int], _ListenerChange] = {}
 
-    def complete(self, backend: RouteBackend) -> RouteBackend:
-        """Add the task's own listener to a backend, if it isn't the route's."""
-        task = self._view.tasks.get(backend.task)
-        return replace(backend, listener=found) if task is not None and (found := self._deviation(task)) else backend
+    def complete(self, backends: Iterable[RouteBackend], service: Service, router: Router, port: int) -> Iterator[RouteBackend]:
+        """Yield a route's backends, each with its task's own listener if that differs from `router` and its resolved `port`."""
+        usual = _listener(router, port)
+        wanted = DesiredSpec(self._view, service) if service.spec in self._view.specs else None
+        for backend in backends:
+            task = self._view.tasks.get(backend.task)
+            own = usual if task is None else self._of_task(task, service, wanted, router, usual)
+            yield backend if own == usual else replace(backend, listener=own)
 
-    def _deviation(self, task: Task) -> Listener | None:
-        """Return the task's listener, or None if it is the route's."""
-        image_port = self._view.status_of(task.id).image_port
-        version = earlier_version(self._service, task)
-        if version is None or (self._wanted is not None and self._wanted.is_up_to_date(task)):
-            port = 0 if self._has_port or not image_port else default_port(self._view, self._service, image_port)
-            return replace(self._usual, port=port) if port not in (0, self._usual.port) else None
-        if (key := (task.spec, image_port)) not in self._known:
-            earlier = replace(self._service, spec=version.spec, settings=version.settings)
-            self._known[key] = self._match(
-                _listeners(self._view, earlier, image_port), _listeners(self._view, self._service, self._usual.port)
+    def _of_task(self, task: Task, service: Service, wanted: DesiredSpec | None, router: Router, usual: Listener) -> Listener:
+        view = self._view
+        image_port = view.status_of(task.id).image_port
+        version = earlier_version(service, task)
+        if version is None or (wanted is not None and wanted.is_up_to_date(task)):
+            return (
+                usual if router.route.port or not image_port else replace(usual, port=default_port(view, service, image_port))
             )
-        return self._known[key] if self._known[key] != self._usual else None
+        if (key := (service.id, task.spec, image_port, usual.port)) not in self._changes:
+            earlier = replace(service, spec=version.spec, settings=version.settings)
+            self._changes[key] = _ListenerChange(_listeners(view, earlier, image_port), _listeners(view, service, usual.port))
+        return self._changes[key].before(_key(router), usual)
 
-    def _match(self, old: Mapping[str, Listener], new: Mapping[str, Listener]) -> Listener:
-        """Return the old version's listener for the route. A route that it didn't have follows another route with the same
+
+class _ListenerChange:
+    """The listeners of two versions of a service, by route."""
+
+    def __init__(self, old: dict[str, Listener], new: dict[str, Listener]) -> None:
+        self._old = old
+        self._old_listeners = set(old.values())
+        self._replaced = {listener: old[key] for key, listener in reversed(new.items()) if key in old}
+        self._dropped = list(self._old_listeners - set(new.values()))
+
+    def before(self, key: str, new: Listener) -> Listener:
+        """Return the old version's listener for a route. A route that it didn't have follows another route with the same
         listener, or else the only listener that the new version has given up.
         """
-        for key in (self._key, *(key for key, listener in new.items() if listener == self._usual)):
-            if key in old:
-                return old[key]
-        dropped = set(old.values()) - set(new.values())
-        return dropped.pop() if len(dropped) == 1 and self._usual not in old.values() else self._usual
+        if found := self._old.get(key) or self._replaced.get(new):
+            return found
+        return self._dropped[0] if len(self._dropped) == 1 and new not in self._old_listeners else new
 
 
 def _listeners(view: View, version: Service, image_port: int) -> dict[str, Listener]:

@@ -226,7 +226,8 @@ class RouteTable:
             if row.token
         )
         route = self._route if has_rules else self._route_for_older_node
-        pieces = list(_pieces((key, route(key, node_id) if "/" in key else None) for key in keys))
+        listeners = TaskListeners(self._view)
+        pieces = list(_pieces((key, route(key, node_id, listeners) if "/" in key else None) for key in keys))
         for number, piece in enumerate(pieces):
             yield NodeIngress(
                 ports=ports,
@@ -263,7 +264,7 @@ class RouteTable:
             log.error("cannot use certificate: host=%s error=%s", host, error.message)
             return b""
 
-    def _route(self, key: str, node_id: NodeId) -> IngressRoute:
+    def _route(self, key: str, node_id: NodeId, listeners: TaskListeners) -> IngressRoute:
         """Return an HTTP route with the backend tasks that an ingress node can reach, or an instruction to delete the route."""
         entry = self._entries.get(_host_of(key), {}).get(key)
         if entry is None:
@@ -275,15 +276,15 @@ class RouteTable:
             auth = msgspec.structs.replace(auth, servers=self._servers(id, auth.port, node_id), waits=id in self._waiting.ids)
         servers = self._servers(source.service.id, site.port, node_id) if site.port else ()
         if servers and (service := self._view.services.get(source.service.id)) is not None:
-            servers = tuple(map(TaskListeners(self._view, service, source.router, site.port).complete, servers))
+            servers = tuple(listeners.complete(servers, service, source.router, site.port))
         waits = bool(site.port) and source.service.id in self._waiting.ids
         return msgspec.structs.replace(site, servers=servers, auth=auth, waits=waits)
 
-    def _route_for_older_node(self, key: str, node_id: NodeId) -> IngressRoute:
+    def _route_for_older_node(self, key: str, node_id: NodeId, listeners: TaskListeners) -> IngressRoute:
         host, slash, path = key.partition("/")
         entries = self._entries.get(host, {})
         if not any(entry.source.needs_rules for entry in entries.values()):
-            return self._route(key, node_id)
+            return self._route(key, node_id, listeners)
         if path and key not in entries:
             return IngressRoute(host=host, path=slash + path)
         is_secure = any(entry.site.secure for entry in entries.values())

@@ -7,8 +7,10 @@ import cProfile
 import pytest
 
 from stackd.manager.views.status import status_view
+from stackd.spec.stack import Route
 from tests.support.builders.routes import RoutedCluster, labelled
 from tests.unit.manager.ingress.test_labels import OFFICE, WEB
+from tests.unit.manager.ingress.test_listeners import a_shop, reached_during, release
 
 SHAPES = {
     "priorities": "~routers.rN.rule=Host(`a.test`) && PathPrefix(`/Nx`)\n~routers.rN.priority=1N",
@@ -37,6 +39,16 @@ def calls(work, name: str = "") -> int:
 @pytest.mark.parametrize("shape", SHAPES)
 def test_ten_times_the_routers_cost_about_ten_times_as_much(shape: str) -> None:
     assert calls(lambda: status(deployed(shape, 200))) < 13 * calls(lambda: status(deployed(shape, 20)))
+
+
+@pytest.mark.parametrize("prefix", ["old", "new"])
+def test_a_release_with_ten_times_the_routes_costs_about_ten_times_as_much(prefix):
+    def roll(size):
+        shop = a_shop(*(Route(host=f"old{n}.test", port=80) for n in range(size)))
+        release(shop, "v2", *(Route(host=f"{prefix}{n}.test", port=81) for n in range(size)))
+        assert reached_during(shop, 6) == {("v1", "80"), ("v2", "81")}
+
+    assert calls(lambda: roll(200)) < 13 * calls(lambda: roll(20))
 
 
 def test_status_resolves_routes_again_only_after_a_change() -> None:
