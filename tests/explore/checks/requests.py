@@ -1,4 +1,4 @@
-"""Guarantee 11: a service with a route and no health check is released without a failed request."""
+"""Guarantee 11: a service with a route is released without a failed request."""
 
 from stackd.engine.state.request_limits import WAIT_SECONDS
 from tests.explore.checks.check import KILLED, STOPPED, Check
@@ -30,7 +30,7 @@ class Requests(Check):
 
     @staticmethod
     def applies_to(shape):
-        return shape.listens
+        return shape.has_route
 
     def step_began(self, step):
         if self.exempt(step.name in ("stop", "outage"), "A service that is stopped, or keeps crashing, answers 503"):
