@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import cProfile
 import hashlib
@@ -19,6 +20,9 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.engine.admit import inputs
+from stackd.engine.admit.commit_effects import changed_stacks
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.memo import Memo
 from stackd.engine.state.model import ENTRY_LABEL, Blob
@@ -174,6 +178,16 @@ def _comparable(row):
     return replace(row, data=b"") if isinstance(row, Blob) and row.sealed else row  # each encryption has its own nonce
 
 
+def _changed_stacks_among_all(*arguments):
+    """Find a commit's effect on all stacks. A refused commit has none, so only admitting each stack alone can rule one out."""
+    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Refusal):
+        patch.setattr("stackd.engine.admit.commit_effects.Refusal", ())
+        return changed_stacks(*arguments)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", without_unchanged_stacks)
+        return changed_stacks(*arguments)
+
+
 def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     """Turn off the memo, and everything that skips a stack because of its results."""
     patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
@@ -181,6 +195,7 @@ def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
     patch.setattr("stackd.manager.sources.deployer.changes_volumes", lambda *_: True)
     patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)
+    patch.setattr("stackd.manager.sources.approvals.changed_stacks", _changed_stacks_among_all)
     patch.setattr("stackd.engine.outcome.revision_results._has_all_outcomes", lambda _: False)
     patch.setattr("stackd.manager.views.overview._summarize", lambda *_: None)
 
