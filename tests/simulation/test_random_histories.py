@@ -14,7 +14,7 @@ from stackd.simulation.scenarios import SCENARIOS
 from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
 
 REGRESSION_SEEDS = (
-    *(249, 379, 458, 773, 1347, 2016, 2209, 2521, 2663, 3019, 3573, 3586, 3812),
+    *(110, 249, 379, 458, 773, 1347, 2016, 2209, 2521, 2663, 3019, 3573, 3586, 3812),
     *(21546, 21975, 24083, 29213, 30208, 50039, 50154, 70254, 71137, 80885, 710487, 710559, 710609),
     *(900673, 900700, 901453, 901531, 903230, 903632, 20261337, 20261707),
     *(31000112, 31000328, 31000331, 31000338, 31000390, 41000392, 41000634, 43000308, 44000135, 45000409),
@@ -24,7 +24,7 @@ REGRESSION_SEEDS = (
 """Regression seeds: each once found a bug in the engine or in a checker."""
 
 SEEDS = (*range(1, 61), *REGRESSION_SEEDS)
-LONG_SEEDS = tuple(pytest.param(seed, marks=pytest.mark.long) for seed in range(61, 201))
+LONG_SEEDS = tuple(pytest.param(seed, marks=pytest.mark.long) for seed in range(61, 201) if seed not in SEEDS)
 PROCESSES = 2
 
 UNREACHABLE = {

@@ -80,8 +80,11 @@ def confirmation_time(view: View, service: Service, task: Task) -> Duration:
 
 def is_confirmed(view: View, service: Service, task: Task) -> bool:
     """Return False while a task's node owes that confirmation, unless `monitor` has been shortened since."""
-    period = view.status_of(task.id).unconfirmed_ns
-    return not period or period > monitor_end(view, service, Instant(0))
+    return not _owes_confirmation(view, task, Duration(monitor_end(view, service, Instant(0))))
+
+
+def _owes_confirmation(view: View, task: Task, period: Duration) -> bool:
+    return 0 < view.status_of(task.id).unconfirmed_ns <= period
 
 
 def is_stable(view: View, service: Service, slot: Slot, task: Task) -> bool:
@@ -112,15 +115,12 @@ def takes_over_at(view: View, service: Service, slot: Slot, task: Task) -> Insta
 
 def healthy_at(view: View, service: Service, task: Task) -> Instant | None:
     """Return the time from which a task that became ready meets `depends_on: service_healthy`: at once with a health check,
-    and otherwise after the monitor period. The image's own check counts only for a proven version. Return None until the
-    node has confirmed that period.
+    and otherwise after `update_config.monitor`, also in a rollback. The image's own check counts only for a proven version.
+    Return None until the node has confirmed that period.
     """
     has_check = is_checked(view, task) if task.early_check is EarlyCheck.RUN else has_health_check(spec_of(view, task.spec))
-    start, rollout = ready_at(view, task), view.rollouts.get(service.id)
-    end = start if has_check else monitor_end(view, service, start)
-    if rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and start <= rollout.completed_at:
-        return min(end, after(start, service.settings.rollback.monitor_ns))  # the end of the rollback takes nothing back
-    return end if has_check or is_confirmed(view, service, task) else None
+    period = Duration(0) if has_check else service.settings.update.monitor_ns
+    return None if _owes_confirmation(view, task, period) else after(ready_at(view, task), period)
 
 
 def proves(view: View, service: Service, rollout: Rollout, started: Sequence[tuple[Slot, Task]]) -> bool:
