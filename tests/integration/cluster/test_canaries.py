@@ -52,7 +52,7 @@ class Shop:
     def __init__(self, cluster):
         self.cluster, self.node = cluster, cluster[0]
 
-    def file(self, release, canary="{time: 10s}", replicas=3):
+    def file(self, release, canary="{time: 10s}", replicas=3, deadline="10m"):
         path = self.node.home / "shop.yaml"
         path.write_text(f"""
 name: shop
@@ -67,7 +67,7 @@ services:
     command: {json.dumps([PYTHON, "-u", "-c", SERVER, release])}
     x-stackd:
       route: {{host: shop.test, port: 8000, tls: off}}
-      update: {{canary: {canary}}}
+      update: {{canary: {canary}, progress_deadline: {deadline}}}
     deploy:
       replicas: {replicas}
       update_config: {{monitor: 2s, order: start-first, failure_action: rollback}}
@@ -170,9 +170,10 @@ def test_canary_of_a_good_release_passes_although_a_shared_database_fails_meanwh
 
 def test_canary_release_that_does_not_listen_on_the_port_of_its_http_route_is_stopped(shop):
     before = shop.tasks()
-    with shop.load():
-        output = shop.apply("deaf", code=ROLLED_BACK)
-    assert ("its canary answered no request" in output, "KeyError" in output) == (True, False)
+    with shop.load() as responses:
+        output = shop.apply("deaf", deadline="15s", code=ROLLED_BACK)
+    assert ("listens on 0.0.0.0:8001, but not on 0.0.0.0:8000" in output, "KeyError" in output) == (True, False)
+    assert {status for status, _ in responses} == {200}
     assert shop.tasks() == before
 
 
