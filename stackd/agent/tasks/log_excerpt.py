@@ -19,8 +19,9 @@ OMITTED = "  ..."
 _CAUSE = re.compile(
     r"^(?:Caused by: |Uncaught |Exception in thread \S+ |Unhandled exception\. )?[\w.$]*(?:Error|Exception)(?: \[\w+\])?(?::|$)"
     r"|^panic: |\b(?:FATAL|PANIC):|\[emerg\]|Fatal error: "
+    r"|(?:^|: )(?:flag provided but not defined|[Uu]n(?:known|recognized) (?:flag|option)|invalid option --)"
 )
-"""Matches the line that names an uncaught exception or a fatal error in common runtimes and servers."""
+"""Matches the line that names an uncaught exception, a fatal error, or the wrong option that a long usage text follows."""
 
 
 _PYTHON_HEADER = "Traceback (most recent call last):"

@@ -20,6 +20,10 @@ SHUTDOWN = (
         "Caused by: java.net.ConnectException: refused",
         "panic: nil map",
         "[1] FATAL:  bad permissions",
+        "Incorrect Usage: flag provided but not defined: -prot",
+        "unknown flag: --prot",
+        "httpd: unrecognized option '--prot'",
+        "httpd: invalid option -- 'z'",
     ],
 )
 def test_failure_excerpt_includes_the_error_logged_before_the_shutdown_messages(cause: str) -> None:
