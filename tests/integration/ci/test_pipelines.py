@@ -97,6 +97,7 @@ def test_chosen_commit_and_hotfix_reach_production_without_the_newer_commit_on_s
     def tags() -> list[str]:
         return [runner.images()[name].removeprefix(f"{IMAGE}:") for name in ("shop-staging_web", "shop_web")]
 
+    runner.admin("echo 'promote: commit' >> shop/.stackd.yaml")
     runner.set_up("forgejo")
     runner.admin("git switch -c idea; echo '    hostname: idea' >> shop/stack.yaml; git commit -am idea; git push origin idea")
     runner.admin("git switch main")

@@ -76,8 +76,8 @@ def approve(
     If the source deploys after another one (--after), COMMIT may be any commit that has passed there, and --now deploys that
     source's newest commit, unless the commit has failed there.
 
-    --stack needs `promote: stack` in the settings file. A hotfix needs an admin, skips the other source and all windows, and
-    stays until you approve that stack by name.
+    --stack needs `promote: stack` in the settings file. COMMIT must then be the newest one. A hotfix needs an admin, skips the
+    other source and all windows, and stays until you approve that stack by name.
     """
     if ref is not None and (commit or not (ref and stacks)):
         raise click.UsageError("--ref needs a value and --stack, and excludes COMMIT")
