@@ -141,7 +141,7 @@ export function problemCard(problem, inServiceView = false) {
         service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
         service && !inServiceView && whyButton(service.name),
         actions.map(button),
-        problem.next && h('span.muted.hint', {}, withCode(problem.next)),
+        problem.next && h('span.muted', {}, withCode(problem.next)),
       ),
     ),
   );
