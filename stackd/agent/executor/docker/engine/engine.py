@@ -34,7 +34,7 @@ from stackd.agent.executor.docker.engine.client import (
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
 from stackd.agent.executor.docker.engine.external_stop import HISTORY_EVENTS, EngineHistory
 from stackd.agent.executor.docker.engine.host_network import EngineNetwork, Obstacle
-from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup
+from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup, prepare_parent_cgroup
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
     ContainerEvent,
@@ -351,7 +351,7 @@ class DockerEngine:
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.parent_cgroup = choose_parent_cgroup(info) if self._root else None
+                self.parent_cgroup = prepare_parent_cgroup(choose_parent_cgroup(info)) if self._root else None
                 self.detect_network(client, info, data_dir)
                 self._client = client
                 backoff.reset()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -10,6 +11,12 @@ from typing import Any, NamedTuple
 
 from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.images.endpoints import DAEMON_CONFIG
+from stackd.util.files import write_atomic
+
+log = logging.getLogger(__name__)
+
+_SLICE_UNIT = b"[Unit]\nDescription=Containers of stackd tasks\nDefaultDependencies=no\n"
+"""By default, systemd stops a slice when a shutdown begins. All containers would get SIGTERM before stackd can stop them."""
 
 
 class ParentCgroup(NamedTuple):
@@ -37,6 +44,18 @@ def choose_parent_cgroup(info: Mapping[str, Any], proc: Path = Path("/proc")) ->
     except OSError:  # not root
         return None
     return _BY_DRIVER.get(info.get("CgroupDriver", "")) if choices and not any(choices) else None
+
+
+def prepare_parent_cgroup(parent: ParentCgroup | None, units: Path = Path("/run/systemd/system")) -> ParentCgroup | None:
+    """Write the unit file of a slice, which systemd loads with the first container. Return `parent`, or None if that fails."""
+    if parent == _BY_DRIVER["systemd"]:
+        try:
+            if not (units / parent.name).exists():  # after a rewrite, systemd would ask for a reload
+                write_atomic(units / parent.name, _SLICE_UNIT, mode=0o644)
+        except OSError as error:
+            log.warning("cannot define the slice, so containers share no limits: unit=%s error=%s", parent.name, error)
+            return None
+    return parent
 
 
 def _dockerds(proc: Path) -> Iterator[Path]:

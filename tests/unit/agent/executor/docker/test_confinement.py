@@ -7,7 +7,7 @@ import pytest
 
 from stackd.agent.executor.docker.confinement import HostOomKills, with_default_limits
 from stackd.agent.executor.docker.engine.events import ContainerWatch
-from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup
+from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup, prepare_parent_cgroup
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.oom_watch import OomWatch
 from stackd.simulation.loop import run
@@ -50,6 +50,13 @@ def test_containers_share_a_cgroup_only_where_that_overrides_and_breaks_nothing(
             (tmp_path / pid / path).write_text(text)
     parent = choose_parent_cgroup({"CgroupVersion": "2", "CgroupDriver": "systemd"} | info, tmp_path)
     assert (parent and parent.name) == name
+
+
+def test_a_slice_is_used_only_if_a_shutdown_leaves_it_running(tmp_path):
+    parent = ParentCgroup("system-stackd.slice", Path("/sys/fs/cgroup/system.slice/system-stackd.slice"))
+    assert prepare_parent_cgroup(parent, tmp_path / "missing") is None
+    assert prepare_parent_cgroup(parent, tmp_path) == parent
+    assert "DefaultDependencies=no" in (tmp_path / parent.name).read_text().splitlines()
 
 
 @pytest.mark.parametrize(
