@@ -12,9 +12,9 @@ import sys
 import stackd.cli.commands.host.daemon, stackd.cli.commands.host.up_output, stackd.daemon.listeners.docker, stackd.daemon.main
 import stackd.agent.executor.{executor}
 from stackd.net.kernel.codec import DUMP, encode
+{more}
 for kind in "RTM_GETLINK RTM_GETADDR RTM_GETROUTE RTM_GETNEIGH RTM_GETRULE IPCTNL_MSG_CT_GET NFT_MSG_GETGEN".split():
     encode(kind, DUMP, dict())
-{more}
 print(*sys.modules)
 """
 FIRST_START = "import stackd.daemon.doctor.checks, stackd.daemon.doctor.probes"
@@ -57,7 +57,8 @@ def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, oth
 
 
 def test_manager_imports_the_dashboard_and_the_docker_api_only_for_a_request() -> None:
-    program = WORKER.format(executor="process", more="import stackd.daemon.roles.manager")
+    more = "import stackd.daemon.roles.manager; assert 'html' not in sys.modules"  # an old pyroute2 imports it later
+    program = WORKER.format(executor="process", more=more)
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert "stackd.manager.manager" in loaded
-    assert {"html", "stackd.docker_api.services", "stackd.web.server", *UNUSED_LIBRARIES}.intersection(loaded) == set()
+    assert {"stackd.docker_api.services", "stackd.web.server", *UNUSED_LIBRARIES}.intersection(loaded) == set()
