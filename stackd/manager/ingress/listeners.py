@@ -18,6 +18,14 @@ from stackd.ingress.desired_state import Listener, RouteBackend, route_key
 from stackd.spec.routing.router import Router
 
 
+def newest_image_port(view: View, service: Service) -> int:
+    """Return the port that the image of a service's newest task exposes, or 0 if it is unknown or `expose` overrides it."""
+    tasks = () if service.settings.exposed_ports else view.tasks_of_service(service.id)
+    statuses = (view.status_of(task.id) for task in tasks)
+    _, port = max(((one.running_at, one.image_port) for one in statuses if one.image_port), default=(0, 0))
+    return port
+
+
 def default_port(view: View, service: Service, image_port: int) -> int:
     """Return the port for a route whose labels set none: the lowest in `expose`, else in the image, else in `ports`, or 0."""
     row = view.specs.get(service.spec)
@@ -33,7 +41,7 @@ class TaskListeners:
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._changes: dict[tuple[str, str, int, int], _ListenerChange] = {}
+        self._changes: dict[tuple[str, str, int], _ListenerChange] = {}
 
     def complete(self, backends: Iterable[RouteBackend], service: Service, router: Router, port: int) -> Iterator[RouteBackend]:
         """Yield a route's backends, each with its task's own listener if that differs from `router` and its resolved `port`."""
@@ -52,9 +60,10 @@ class TaskListeners:
             return (
                 usual if router.route.port or not image_port else replace(usual, port=default_port(view, service, image_port))
             )
-        if (key := (service.id, task.spec, image_port, usual.port)) not in self._changes:
+        if (key := (service.id, task.spec, image_port)) not in self._changes:
             earlier = replace(service, spec=version.spec, settings=version.settings)
-            self._changes[key] = _ListenerChange(_listeners(view, earlier, image_port), _listeners(view, service, usual.port))
+            new = _listeners(view, service, newest_image_port(view, service))
+            self._changes[key] = _ListenerChange(_listeners(view, earlier, image_port), new)
         return self._changes[key].before(_key(router), usual)
 
 

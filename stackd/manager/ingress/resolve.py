@@ -29,7 +29,7 @@ from stackd.engine.state.routes import (
     routes_of,
 )
 from stackd.engine.state.view import View
-from stackd.manager.ingress.listeners import default_port
+from stackd.manager.ingress.listeners import default_port, newest_image_port
 from stackd.manager.ingress.resolved_route import AuthTarget, ResolvedRoute, RouteIndex
 from stackd.spec.routing import values
 from stackd.spec.routing.redirects import redirects_for
@@ -215,10 +215,7 @@ class RouteResolver:
         """Return the backend port for a route whose labels set none, judging by the image of the newest task."""
         view = self._view
         if service.id not in self._default_ports:
-            tasks = () if service.settings.exposed_ports else view.tasks_of_service(service.id)
-            statuses = (view.status_of(task.id) for task in tasks)
-            _, image_port = max(((one.running_at, one.image_port) for one in statuses if one.image_port), default=(0, 0))
-            self._default_ports[service.id] = default_port(view, service, image_port)
+            self._default_ports[service.id] = default_port(view, service, newest_image_port(view, service))
         return self._default_ports[service.id]
 
     # Middlewares

@@ -12,15 +12,15 @@ from stackd.ingress.haproxy_tables import plan_tables, servers_of
 from stackd.spec.stack import Route
 from tests.support.builders.engine import TEST_USER, settings
 from tests.support.builders.network import FRONT, a_spec_on
-from tests.support.builders.routes import RoutedCluster
+from tests.support.builders.routes import RoutedCluster, labelled
 
 OLD = Route(host="shop.test", port=8000)
 
 
-def release(shop, image, *routes):
+def release(shop, image, *routes, **fields):
     spec = a_spec_on("shop_front")
     spec = replace(spec, container=replace(spec.container, image=image))
-    shop.cluster.deploy(("web", spec, settings(3, routes=routes)), objects={"networks": (FRONT,)})
+    shop.cluster.deploy(("web", spec, settings(3, routes=routes, **fields)), objects={"networks": (FRONT,)})
 
 
 def a_shop(*routes):
@@ -75,3 +75,23 @@ def test_routes_that_move_to_one_port_do_not_share_the_old_tasks_ports():
         for servers in tables.servers.values()
     ]
     assert sorted(map(sorted, ports)) == [["8000"], ["9000"]]
+
+
+@pytest.mark.parametrize(("image_port", "added", "on_old_task"), [(80, 9000, "9000"), (8080, 8080, "80")])
+def test_an_added_route_follows_the_port_of_the_image_only_if_it_names_that_port(image_port, added, on_old_task):
+    shop = RoutedCluster()
+
+    def start(image, port, labels):
+        release(shop, image, labels=labelled(labels).labels)
+        shop.cluster.until(lambda: image in shop.cluster.images())
+        statuses = [shop.view.status_of(task.id) for task in shop.cluster.running()]
+        shop.put(*(replace(one, image_port=port) for one in statuses if not one.image_port))
+
+    web = "~routers.web.rule=Host(`shop.test`)\n~routers.web.service=web\n~services.web.loadbalancer.server.scheme=http\n"
+    new = f"~routers.new.rule=Host(`added.test`)\n~routers.new.service=new\n~services.new.loadbalancer.server.port={added}"
+    start("v1", 80, web)
+    shop.cluster.settle()
+    old = {task.id for task in shop.cluster.running()}
+    start("v2", image_port, web + new)
+    servers = [name.split(".") for name in servers_of(shop.routes()["added.test"])]
+    assert {port for task, port in servers if task in old} == {on_old_task}

@@ -51,6 +51,16 @@ def test_a_release_with_ten_times_the_routes_costs_about_ten_times_as_much(prefi
     assert calls(lambda: roll(200)) < 13 * calls(lambda: roll(20))
 
 
+def test_the_cost_of_a_release_is_also_linear_when_each_route_has_its_own_port():
+    def roll(size):
+        routes = [Route(host=f"h{n}.test", port=8000 + n) for n in range(size)]
+        shop = a_shop(*routes)
+        release(shop, "v2", *routes)
+        assert len(reached_during(shop, 6)) == 2 * size
+
+    assert calls(lambda: roll(200)) < 13 * calls(lambda: roll(20))
+
+
 def test_status_resolves_routes_again_only_after_a_change() -> None:
     shop = deployed("priorities", 3)
     assert calls(lambda: status(shop), "_resolve_with") > 0
