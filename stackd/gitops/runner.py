@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
@@ -125,8 +125,8 @@ class Deployer(Protocol):
         """
         ...
 
-    async def repair(self, source: str, stacks: Container[str] | None = None, precondition: Precondition | None = None) -> None:
-        """Undo the manual changes to the source's `stacks` (None: all), without deploying a commit. Raises StackdError."""
+    async def repair(self, source: str, precondition: Precondition | None = None) -> None:
+        """Undo the manual changes to the source's stacks while its newest commit waits. Raises StackdError."""
         ...
 
     async def refused_stacks(
@@ -402,7 +402,7 @@ class SourceRunner:
                 self._accept(reply, snapshot)
             else:
                 if force and reply.code in (UNAPPROVED, WAITING):
-                    await self._deployer.repair(self.name, None, precondition)
+                    await self._deployer.repair(self.name, precondition)
                 if reply.code != WAITING:
                     return SyncDecision(deploy=False)  # resubmitted on every poll until a user allows it
         self._deployed = "" if self._awaits_image() else snapshot.label  # a window resubmits it when it opens

@@ -26,7 +26,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, RowChange
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Row
-from stackd.engine.state.release_history import current_release, definition_of
+from stackd.engine.state.release_history import current_release, definition_of, has_failed_release
 from stackd.engine.state.releases import RELEASES_LEVEL
 from stackd.engine.state.values import PrincipalKind, StackKeys
 from stackd.engine.state.view import TABLE_OF, View
@@ -48,8 +48,12 @@ def _is_ordinary_commit(given: DeployRevision) -> bool:
 
 
 def _without_drifted_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
-    """Leave out the stacks in which a commit would only undo manual changes. A new shared config or secret is a change."""
-    if not given.keeps_drift or draft.level < RELEASES_LEVEL or not _is_ordinary_commit(given):
+    """Leave out the stacks in which a commit would only undo manual changes. A new shared config or secret is a change.
+
+    Without `keeps_drift`, this applies only to stacks that would return to a failed release while their next one waits.
+    """
+    failed = {name for name in given.left if has_failed_release(draft, name)} if not given.repairs else set()
+    if not (given.keeps_drift or failed) or draft.level < RELEASES_LEVEL or not _is_ordinary_commit(given):
         return given
     renewed: set[str] = set()
     for stack in given.stacks:
@@ -62,6 +66,7 @@ def _without_drifted_stacks(draft: Draft, given: DeployRevision) -> DeployRevisi
     kept = {
         stack.name: digest
         for stack in given.stacks
+        if given.keeps_drift or stack.name in failed
         if renewed.isdisjoint(one.name for one in stack.externals) and (digest := _digest_if_drifted(draft, given, stack))
     }
     return replace(

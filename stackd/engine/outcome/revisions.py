@@ -12,7 +12,9 @@ from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Revision
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import revisions_in_promotion, revisions_of
+from stackd.engine.state.release_history import has_failed_release
 from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
@@ -21,6 +23,15 @@ REVISIONS_KEPT = 100
 """Maximum number of records in the deployment history. The oldest finished deployments are deleted first."""
 
 FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
+
+
+def awaits_correction(view: View, stack: str) -> bool:
+    """Return True if a stack's release has failed, and a newer commit of its source waits or has an error."""
+    source = source_of(view, stack)
+    if not (source and has_failed_release(view, stack)) or (latest := latest_revision(view, source)) is None:
+        return False
+    status = view.source_statuses.get(source)
+    return stack in latest.left or (status is not None and status.seen != latest.label and bool(status.waits or status.error))
 
 
 def latest_revision(view: View, source: str) -> Revision | None:

@@ -44,6 +44,12 @@ def current_release(view: View, stack: str) -> Release | None:
     return history[-1] if history else None
 
 
+def has_failed_release(view: View, stack: str) -> bool:
+    """Return True if a stack's current release has ended without working, so that a manual change may be what keeps it up."""
+    release = current_release(view, stack)
+    return release is not None and not release.has_worked and release.state is not RevisionState.ROLLING
+
+
 def rollback_targets(view: View, history: Sequence[Release]) -> Iterator[Release]:
     """Yield the releases to which repeated rollbacks of a stack return: those that worked, newest first, each content once.
     Releases that an earlier rollback has passed over stay rejected.

@@ -5,7 +5,7 @@ becomes one recorded deployment (a revision).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Container, Iterator, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -173,8 +173,8 @@ class SourceDeployer:
         await self._tags.record([one for one in drafted.prepared.lookups if one.image not in awaited])
         return reply
 
-    async def repair(self, source: str, stacks: Container[str] | None = None, precondition: Precondition | None = None) -> None:
-        if (command := repair_command(self._writer.view, source, stacks)) is not None:
+    async def repair(self, source: str, precondition: Precondition | None = None) -> None:
+        if (command := repair_command(self._writer.view, source, commit_waits=True)) is not None:
             await ConditionalWriter(self._writer, precondition).execute(command)
 
     def _content(self, name: str, snapshot: SourceSnapshot) -> str:

@@ -390,7 +390,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
             then += f"; to try the same one again, run `{retry_command(source.name, hold)}`"
     elif service.override and stack is not None:
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
-        what, then = "was changed by hand", undo_drift_step(view, stack.owner.source)
+        what, then = "was changed by hand", undo_drift_step(view, stack.owner.source, stack.name)
     else:
         return None
     problem = ProblemView(

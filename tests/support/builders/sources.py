@@ -89,7 +89,7 @@ class MemoryCluster:
         self.stacks = (self.stacks | snapshot.stack_names()) - set(prune)
         return DeployResult(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
 
-    async def repair(self, source: str, stacks: object = None, precondition: object = None) -> None:
+    async def repair(self, source: str, precondition: object = None) -> None:
         """Do nothing, because nobody changes this cluster by hand."""
 
     async def refused_stacks(

@@ -260,3 +260,39 @@ def test_release_that_rolled_itself_back_stays_held_after_a_manual_change(tell, 
         assert team.source.images()["shop"] == "bad"
 
     tell(story)
+
+
+@pytest.mark.parametrize("remedy", ["rollback shop_web", "update shop_web --image app:9"])
+@pytest.mark.parametrize("options", ["", "--wait --stack shop", "--wait --commit {}"])
+@pytest.mark.parametrize("others", [{}, {"blog": app("app:2")}])
+@pytest.mark.parametrize(
+    ("settings", "fix"),
+    [("stacks: {shop: {approval: manual}}", app("app:2")), ("on_error: skip-stack", "services: ["), ("{}", "services: [")],
+)
+def test_sync_does_not_restore_a_failed_release_while_its_fix_is_not_deployed(tell, settings, fix, others, options, remedy):
+    async def story(team):
+        await team.push(shop=app("bad"))
+        await team.run(f"service {remedy} --override", 0)
+        working = team.manager.service("shop_web").spec
+        commit = await team.commit(shop=fix, **others, **{".stackd": settings})
+        for _ in range(2):
+            await team.run(f"sync main {options.format(commit)}")
+            assert team.manager.service("shop_web").spec == working
+        assert "the next release replaces the change" in await team.run("status -o json")
+        await team.push(shop=app("app:3"), **{".stackd": "{}"})
+        await team.run("approve main --yes")
+        assert not team.manager.service("shop_web").override
+
+    tell(story)
+
+
+@pytest.mark.parametrize("options", ["", "--wait --stack shop"])
+def test_sync_restores_a_failed_release_that_the_source_still_asks_for(tell, options):
+    async def story(team):
+        await team.push(shop=app("bad"))
+        failed = team.manager.service("shop_web").spec
+        await team.run("service rollback shop_web --override", 0)
+        await team.run(f"sync main {options}")
+        assert team.manager.service("shop_web").spec == failed
+
+    tell(story)
