@@ -280,7 +280,7 @@ class CommitSimulation:
             self.counts["fully awaiting approval"] += 1
             return
         self.counts["partly awaiting approval"] += bool(commit.left)
-        commit.deployed = True
+        commit.deployed = any(one.images for one in self.commits)  # before the first stack, there is nothing to deploy
 
     # The Origin interface.
 
