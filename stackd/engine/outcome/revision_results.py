@@ -199,7 +199,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
     deferred = _stacks_of(draft, draft.more if draft.full else ())  # their outcomes may be outdated
     _finish_releases(draft, stacks, deferred)
-    for revision in open_revisions(draft, stacks, draft.changed(Revision)):
+    for revision in open_revisions(draft, stacks | _failed_with_replaced(draft), draft.changed(Revision)):
         if draft.former(Revision, revision.id) is None:
             draft.put(revision := replace(revision, has_outcomes=True))
         if deferred and not deferred.isdisjoint(revision.stacks):
@@ -220,6 +220,13 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None
             draft.put(replace(release, state=result.state, finished_at=draft.now, cause=result.cause))
         elif release.state is result.state and release.cause and result.cause and release.cause.kind is not result.cause.kind:
             draft.put(replace(release, cause=result.cause))
+
+
+def _failed_with_replaced(draft: Draft) -> set[str]:
+    """Return the stacks of the failed revisions from which a stack has just moved on. Another may now explain the failure."""
+    replaced = {row.revision for row in map(draft.releases.get, draft.changed(Release)) if row is not None and row.replaced_at}
+    revisions = filter(None, map(draft.revisions.get, replaced))
+    return {stack for row in revisions if row.state is RevisionState.FAILED for stack in row.changed or ()}
 
 
 def _stacks_of(draft: Draft, services: Iterable[str]) -> set[str]:

@@ -296,3 +296,15 @@ def test_sync_restores_a_failed_release_that_the_source_still_asks_for(tell, opt
         assert team.manager.service("shop_web").spec == failed
 
     tell(story)
+
+
+@pytest.mark.parametrize(("fixed", "broken"), [("blog", "shop"), ("shop", "blog")])
+def test_failed_commit_names_the_stack_that_still_fails_once_the_other_is_replaced(tell, fixed, broken):
+    async def story(team):
+        await team.push(shop=app("bad"), blog=app("bad"))
+        failed = latest_revision(team.manager.view, "main").id
+        await team.commit(**{fixed: app("app:2")})
+        await team.run("sync main")
+        assert team.manager.view.revisions.get(failed).cause.service == f"{broken}_web"
+
+    tell(story)
