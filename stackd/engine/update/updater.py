@@ -37,7 +37,7 @@ def update(slots: SlotSet) -> None:
         return
     rollout = current_rollout(draft, service)
     if rollout is not None and rollout.total and slots.scope is not None:
-        batch = update_config_of(service, rollout).parallelism or REPLICAS_MAX
+        batch = min(update_config_of(service, rollout).parallelism or REPLICAS_MAX, REPLICAS_MAX)
         witnesses = 1 if readiness.has_proof(draft, rollout) else batch
         load_replicas(slots, rollout, outdated=batch + LOOKAHEAD_MAX, updated=witnesses)
     elif rollout is not None or any(one.old or one.phase is Phase.OUTDATED for one in read_replicas(slots)):

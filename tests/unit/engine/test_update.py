@@ -77,7 +77,7 @@ def test_creating_a_service_starts_no_rollout() -> None:
     assert len(a_cluster().view.rollouts) == 0
 
 
-@pytest.mark.parametrize(("parallelism", "lowest"), [(1, 5), (2, 4), (0, 0)])
+@pytest.mark.parametrize(("parallelism", "lowest"), [(1, 5), (2, 4), (0, 0), (2**63 - 1, 0)])
 def test_stop_first_update_takes_down_at_most_parallelism_slots(parallelism: int, lowest: int) -> None:
     cluster = a_cluster(6, config(parallelism=parallelism))
     update(cluster)
