@@ -15,6 +15,7 @@ from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
+from stackd.engine.state.values import Availability
 from stackd.manager.core.reply import accepted
 from stackd.spec.changes import changed_fields, summarize_change
 
@@ -34,7 +35,11 @@ def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[]
     lines: list[str] = []
     effect: list[object] = []
     for name, old in sorted(affected.items()):
-        new = result.view.services.get(old.id) or old
+        if (new := result.view.services.get(old.id)) is None:  # a one-off task has ended, or a removal has finished
+            if old.one_off and any(map(_drains, commands)):
+                lines += [f"~ {name}", "    the one-off task ends"]
+                effect.append(old.id)
+            continue
         health, started, stopped = service_health(result.view, new), counts[old.id, RUNNING], counts[old.id, STOPPED]
         changes = list(_changes(before, result.view, old.submitted, new.submitted))
         if started and stopped and not new.iteration and result.lowest.get(old.id) == 0:
@@ -47,6 +52,10 @@ def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[]
             (old.id, old.submitted.spec_version, new.settings.replicas, old.iteration, changes, moved, health.converged)
         )
     return CommandPlan(lines=tuple(lines) or ("No task starts or stops.",), digest=effect_digest(commands, effect))
+
+
+def _drains(command: Input) -> bool:
+    return isinstance(command, UpdateNode) and command.availability is Availability.DRAIN
 
 
 def effect_digest(*effect: object) -> str:
