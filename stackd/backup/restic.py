@@ -2,6 +2,7 @@
 
 Passwords are passed in restic's environment, which only its user can read; keys and certificates are passed as in-memory files.
 restic exits with the daemon, because a snapshot must not complete after the service that was paused for it has resumed.
+Users choose the names of folders and snapshots, so these follow `--`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
+from functools import partial
 from itertools import count
 from pathlib import Path
 from types import TracebackType
@@ -201,19 +203,16 @@ class Restic:
         """
         if not folder.is_dir():  # restic 0.14 would report success without creating a snapshot
             raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
-        words = ["backup", folder.name, "--host", label, *(word for tag in tags for word in ("--tag", tag))]
+        words = ["--host", label, *(word for tag in tags for word in ("--tag", tag)), "--", folder.name]
+        run = partial(self._run_backup, "backup", folder=folder.parent, low_priority=low_priority, on_progress=on_progress)
+        parent_option = ["--parent", parent] if parent else []
         try:
-            backup_args = (*words, "--parent", parent) if parent else words
-            messages = await self._run_backup(
-                *backup_args, folder=folder.parent, low_priority=low_priority, on_progress=on_progress
-            )
+            messages = await run(*parent_option, *words)
         except StackdError as error:
             if not parent or _UNKNOWN_PARENT_TEXT not in error.message:
                 raise
-            messages, parent = (
-                await self._run_backup(*words, folder=folder.parent, low_priority=low_priority, on_progress=on_progress),
-                "",
-            )
+            parent = ""
+            messages = await run(*words)
         summary = next((one for one in reversed(messages) if one.get("message_type") == "summary"), None)
         if summary is None:
             raise failure("no snapshot was created")
@@ -268,17 +267,17 @@ class Restic:
         """Restore the files of a restic snapshot into the new directory `target`. Sparse files stay sparse, except with restic
         0.14, which can't restore holes.
         """
-        words = ("restore", snapshot, "--target", str(target))
+        words = ("--target", str(target), "--", snapshot)
         try:
-            await self._run(*words, "--sparse")
+            await self._run("restore", "--sparse", *words)
         except StackdError as error:
             if "unknown flag: --sparse" not in error.message:
                 raise
-            await self._run(*words)
+            await self._run("restore", *words)
 
     async def forget(self, *snapshots: str) -> None:
         """Remove the given restic snapshots. Fails without waiting if the repository is locked."""
-        await self._run("forget", *snapshots)
+        await self._run("forget", "--", *snapshots)
 
     async def expire(self, label: str, snapshots: Sequence[str]) -> None:
         """Remove snapshots of `label`, and check that they are gone: some versions of restic exit with 0 after a refusal."""

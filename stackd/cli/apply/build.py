@@ -94,7 +94,7 @@ def _built(file: StackFile, service: ServiceSpec, variables: Mapping[str, str], 
     content["Config"] = {key: value for key, value in details["Config"].items() if key != "Image"}  # the ID of the parent
     tag = hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:TAG_DIGITS]
     image = f"{re.sub(r'(:[^/@]*)?(@.*)?$', '', container.image)}:{tag}"
-    docker.lines("tag", image_id, image)
+    docker.lines("tag", "--", image_id, image)
     container = msgspec.structs.replace(container, image=image, pull_policy="")  # no registry has this name
     task = msgspec.structs.replace(service.task, container=container, executor=service.task.executor or CONTAINER)
     return msgspec.structs.replace(service, task=task)

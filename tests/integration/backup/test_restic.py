@@ -6,12 +6,14 @@ import asyncio
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from stackd.backup.repository import Repository
 from stackd.backup.restic import Restic
+from stackd.base.errors import StackdError
 from tests.support.hosts.node import poll_until
 
 pytestmark = pytest.mark.needs("restic")
@@ -71,3 +73,23 @@ def test_restic_releases_its_lock_when_the_daemon_dies(tmp_path):
         file.truncate(20 << 30)
     assert subprocess.run([sys.executable, "-c", BACK_UP_AND_DIE], cwd=tmp_path, check=False).returncode == 9
     poll_until(lambda: not os.listdir(tmp_path / "repository/locks"), "the lock is gone", 20, str)
+
+
+def test_names_of_folders_and_snapshots_never_become_options(tmp_path):
+    folder = tmp_path / "--dry-run"
+    folder.mkdir()
+    (folder / "row").write_text("kept")
+
+    async def scenario(restic):
+        await restic.open()
+        made = await restic.back_up(folder, "--help", ["--help"])
+        with suppress(StackdError):  # versions of restic differ on whether an unknown snapshot is an error
+            await restic.forget("--dry-run", (await restic.back_up(folder, "--help", ())).snapshot)
+        assert [snapshot.id for snapshot in await restic.snapshots("--help")] == [made.snapshot]
+        with pytest.raises(StackdError):
+            await restic.restore("--help", tmp_path / "nothing")
+        await restic.restore(made.snapshot, tmp_path / "restored")
+
+    with Restic(Repository(location=str(tmp_path / "repository"), password="test"), None) as restic:
+        asyncio.run(scenario(restic))
+    assert (tmp_path / "restored/--dry-run/row").read_text() == "kept"

@@ -74,7 +74,7 @@ def _put(place: str, options: tuple[str, ...], *, has_users: bool) -> None:
         raise NotADirectoryError(errno.ENOTDIR, "the extraction point is not a directory", place)
     user = users.resolve(options[options.index("as") + 1]) if has_users and "as" in options else None
     owner = (user.uid, user.gid) if user is not None else None
-    unpack(sys.stdin.buffer, place, owner=owner, keeps_owners=has_users, keeps_kinds="replace" not in options)
+    unpack(sys.stdin.buffer, place, owner=owner, keeps_owners=has_users, keeps_kinds=options[:1] != ("replace",))
 
 
 def _enter_task_root(pid: int, root: str) -> bool:

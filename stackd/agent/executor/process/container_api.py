@@ -20,6 +20,7 @@ import msgspec
 from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import ExecSession
 from stackd.agent.executor.proc_stats import ResourceUsage, memory_of_host, processes_of, usage_of
+from stackd.agent.executor.process.top import UnusableOptions, list_processes
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault
@@ -148,24 +149,15 @@ async def _wait(task: TargetTask) -> ResponseChunks:
 async def _top(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     """Run `ps` with the requested options and return the rows of the task's processes. The output needs a PID column."""
     options = (request.query.get("ps_args") or "-ef").split()
+    pids = await asyncio.to_thread(processes_of, task.pid)
     try:
-        process = await asyncio.create_subprocess_exec(
-            "ps", *options, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
-        )
-    except FileNotFoundError:
-        raise TaskFault("agent.command.refused", "`ps` is not installed on the node") from None
-    stdout, stderr = await process.communicate()
-    titles, *rows = [line.split() for line in stdout.decode(errors="replace").splitlines()] or [[]]
-    if process.returncode or "PID" not in titles:
-        why = stderr.decode(errors="replace").strip().partition("\n")[0] or "the output has no PID column"
-        async for piece in _error_response(400, f"ps: {why}"):
+        table = await list_processes(pids, options)
+    except UnusableOptions as error:
+        async for piece in _error_response(400, f"ps: {error}"):
             yield piece
         return
-    column, own = titles.index("PID"), set(map(str, await asyncio.to_thread(processes_of, task.pid)))
-    last = len(titles) - 1  # the last column, the command, may contain spaces
-    shown = [[*row[:last], " ".join(row[last:])] for row in rows if len(row) > column and row[column] in own]
     yield _head()
-    yield _body({"Titles": titles, "Processes": shown})
+    yield _body({"Titles": table.titles, "Processes": table.rows})
 
 
 async def _stats(request: TaskRequest, task: TargetTask) -> ResponseChunks:

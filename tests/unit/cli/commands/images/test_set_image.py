@@ -203,6 +203,11 @@ def test_detached_checkout_needs_a_branch(push):
     assert git("origin", "log", "-1", "--format=%s") == "Ship it"
 
 
+def test_branch_and_message_never_become_options_of_git(push):
+    assert push("job", "shop/web:2", "--branch=--force", "--message=--amend").code == 0
+    assert git("origin", "log", "--format=%s", "refs/heads/--force").splitlines() == ["--amend", "first"]
+
+
 def push_empty_commit():
     git("shop", "commit", "--allow-empty", "-m", "later")
     git("shop", "push", "origin", "HEAD:main")
