@@ -22,7 +22,7 @@ from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
 from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
-from stackd.spec.read.defaults import NEWEST_DEFAULTS
+from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
@@ -150,7 +150,7 @@ def _settings_for(
             stacks[names[file.path]] = replace(rules, files=file.paths if file.is_declared else None)
     single, paths = [file for file in files if not file.is_declared], set(tree.paths())
     return SourceSettings(
-        top=replace(_RULES[usual], defaults=NEWEST_DEFAULTS),
+        top=replace(_RULES[usual], defaults=PROPOSED_DEFAULTS),
         stacks=stacks,
         skips_errors=True,
         promotes_stacks=True,

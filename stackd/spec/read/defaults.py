@@ -7,7 +7,13 @@ import re
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.value import Value
 
-NEWEST_DEFAULTS = "1.2"
+KNOWN_DEFAULTS = ("1.2", "1.3")
+"""The values of `defaults`, oldest first. Each means all that the earlier ones do."""
+
+NEWEST_DEFAULTS = KNOWN_DEFAULTS[-1]
+
+PROPOSED_DEFAULTS = "1.2"
+"""The value that stackd writes into new files."""
 
 UNKNOWN_DEFAULTS = "spec.value.choice"
 
@@ -21,7 +27,7 @@ def read_defaults(value: Value) -> str:
         value.expected(f'a version such as "{NEWEST_DEFAULTS}"')
         return ""
     text = node.value if isinstance(node.value, str) else node.written
-    if text == NEWEST_DEFAULTS:
+    if text in KNOWN_DEFAULTS:
         return text
     if _VERSION.fullmatch(text) and _numbers(text) > _numbers(NEWEST_DEFAULTS):
         message, hint = f'{value.name()}: "{text}" needs stackd {text} or later', "upgrade stackd"
@@ -29,6 +35,11 @@ def read_defaults(value: Value) -> str:
         message, hint = f'{value.name()}: there are no defaults called "{shortened(text)}"', "remove the line"
     value.error(UNKNOWN_DEFAULTS, message, f'write `defaults: "{NEWEST_DEFAULTS}"`, or {hint}')
     return ""
+
+
+def includes_defaults(chosen: str, version: str) -> bool:
+    """Return True if the `chosen` value of `defaults` has the rules that `version` introduced."""
+    return chosen in KNOWN_DEFAULTS[KNOWN_DEFAULTS.index(version) :]
 
 
 def _numbers(version: str) -> list[int]:

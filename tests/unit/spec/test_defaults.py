@@ -37,6 +37,12 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
     assert updates(web(ROUTE, line="")) == ("stop-first", "stop-first", "pause")
 
 
+def test_newer_value_fills_in_what_the_older_one_does():
+    newer = web(ROUTE, line='x-stackd: {defaults: "1.3"}\n')
+    assert updates(newer) == ("start-first", "start-first", "rollback")
+    assert read_settings(b"defaults: 1.3").skips_errors
+
+
 @pytest.mark.parametrize("mounts", ["[]", "[/srv/data:/data]"])
 def test_explicit_keys_win(mounts):
     explicit = f"""
@@ -134,7 +140,7 @@ def test_under_compose_only_the_filled_keys_yield_to_an_images_volume():
 
 @pytest.mark.parametrize(
     ("value", "message"),
-    [('"1.3"', "needs stackd 1.3"), ("1.20", "needs stackd 1.20"), ("1.1", "no defaults"), ("", "no defaults"), ("[]", "1.2")],
+    [('"1.4"', "needs stackd 1.4"), ("1.20", "needs stackd 1.20"), ("1.1", "no defaults"), ("", "no defaults"), ("[]", "1.3")],
 )
 def test_unknown_value_is_refused_in_both_files(value, message):
     assert message in problem_of(service_file(rest=f"x-stackd:\n  defaults: {value}")).message
