@@ -19,7 +19,6 @@ from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.retries import is_retryable
-from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.outcome.holds import hold_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
@@ -43,6 +42,7 @@ from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.canaries import canary_problem
+from stackd.manager.views.drift import has_left_definition, rollback_cause
 from stackd.manager.views.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.hints import (
     REPAIR_CREDENTIALS,
@@ -371,12 +371,6 @@ def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     return f"{told}; {all_nodes}" if (told := _NEXT_FOR_NO_NODE.get(code)) else all_nodes
 
 
-def rollback_cause(view: View, service: Service) -> str:
-    """Return the failure because of which the service was rolled back automatically, or ""."""
-    rollout = current_rollback(view, service)
-    return rollout.cause if rollout is not None else ""
-
-
 def _drift_problem(view: View, service: Service) -> ProblemView | None:
     """Return a problem report if a healthy service does not run what its stack file specifies, because it was rolled back or
     changed by hand. Otherwise return None.
@@ -388,7 +382,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         what, then = "was rolled back to its previous version", "deploy a version that works"
         if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
             then += f"; to try the same one again, run `{retry_command(source.name, hold)}`"
-    elif service.override and stack is not None:
+    elif service.override and stack is not None and has_left_definition(view, service):
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
         what, then = "was changed by hand", undo_drift_step(view, stack.owner.source, stack.name)
     else:

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
-from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
@@ -19,16 +18,14 @@ from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
+from stackd.manager.views.drift import has_left_definition, rollback_cause
 from stackd.manager.views.previews import preview_view
-from stackd.manager.views.problems import rollback_cause
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.restores import rehearsal_view
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
 from stackd.manager.views.warnings import warnings_of
-
-"""Health states from best to worst. A group's health is the worst of its members'."""
 
 
 def shown_stacks(view: View) -> list[Stack]:
@@ -41,7 +38,7 @@ def stack_view(
     view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None, *, alone: bool = False
 ) -> StackView:
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
-    computed them. A stack with a service that was rolled back after a failure is degraded, because it runs a mix of versions.
+    computed them. A stack with a service that was rolled back after a failure is degraded, until its files change.
 
     With `alone`, assume that its source has no error, and that its volumes and routes cause no warnings.
     """
@@ -49,7 +46,8 @@ def stack_view(
     if troubles is None:
         troubles = [service_condition(view, service) for service in services]
     healths = [reported_health(view, service, trouble) for service, trouble in zip(services, troubles, strict=True)]
-    failed_updates = [(DEGRADED, f"{one.name} was rolled back") for one in services if rollback_cause(view, one)]
+    differing = [service for service in services if has_left_definition(view, service)]
+    failed_updates = [(DEGRADED, f"{service.name} was rolled back") for service in differing if rollback_cause(view, service)]
     return StackView(
         name=stack.name,
         source=stack.owner.source,
@@ -88,7 +86,7 @@ def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back) or
     `error` (its git repository or directory cannot be synced).
     """
-    if any(service.override or current_rollback(view, service) for service in view.services_of_stack(stack.name)):
+    if any(has_left_definition(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     if (source := view.sources.get(stack.owner.source)) and any(hold.stack == stack.name for hold in source.held_stacks):
         return "out-of-sync"

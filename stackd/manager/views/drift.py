@@ -1,0 +1,56 @@
+"""Compares what a stack runs with what its files ask for. A rollback counts only while they ask for what it undid. No I/O."""
+
+from __future__ import annotations
+
+from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.outcome.holds import hold_of
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.model import Service
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.release_history import releases_of
+from stackd.engine.state.releases import Release, StackHold
+from stackd.engine.state.view import View
+
+
+def stack_hold(view: View, stack: str) -> StackHold | None:
+    """Return the hold that keeps a deployed stack from what its source has, or None."""
+    source = view.sources.get(source_of(view, stack))
+    if source is None:
+        return None
+    return hold_of(view, source, stack)
+
+
+def requested_release(view: View, stack: str) -> Release | None:
+    """Return the release that a stack's files ask for: the one that a hold keeps out, or else the latest."""
+    hold = stack_hold(view, stack)
+    for release in reversed(releases_of(view, stack)):
+        if hold is None or release.number == hold.release:
+            return release
+    return None
+
+
+def has_left_definition(view: View, service: Service) -> bool:
+    """Return True if a rollback or a manual change has left a service different from its stack's files."""
+    if not service.override and current_rollback(view, service) is None:
+        return False
+    release = requested_release(view, service.stack)
+    if release is None or (manifest := view.manifests.get(release.manifest)) is None:
+        return True
+    for wanted in manifest.stack.services:
+        if view.full_service_name(service.stack, wanted.name) == service.name:
+            return not has_definition(view, service, wanted)
+    return True
+
+
+def rollback_cause(view: View, service: Service) -> str:
+    """Return the failure for which a service's latest change was rolled back, or "" if its stack was deployed again since."""
+    rollback = current_rollback(view, service)
+    if rollback is None or not rollback.cause:
+        return ""
+    release = requested_release(view, service.stack)
+    if release is not None and release.created_at > rollback.started_at:
+        return ""
+    stack = view.stacks.get(service.stack)
+    if stack is not None and stack.updated_at > rollback.started_at and not has_left_definition(view, service):
+        return ""  # a sync has undone the manual change that failed
+    return rollback.cause
