@@ -25,7 +25,7 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.health import resolve_health_check
-from stackd.agent.executor.host_folders import FolderKind
+from stackd.agent.executor.host_folders import FolderKind, FoundFolder
 from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.tasks.task_data import volume_names
@@ -39,6 +39,7 @@ from stackd.engine.state.data_identity import (
     DiskState,
     FoundCopy,
 )
+from stackd.engine.state.filesystems import Filesystem
 from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
@@ -335,10 +336,13 @@ class FakeVolumes:
             return FoundCopy(name=name, state=DiskState.ABSENT)
         return FoundCopy(name=name, state=DiskState.FILLED if volume.rows else DiskState.EMPTY, mark=volume.mark)
 
-    async def find_folder(self, path: str) -> FolderKind:
+    async def find_folder(self, path: str) -> FoundFolder:
         if path.startswith(FILE_SERVER):
-            return FolderKind.OTHER
-        return FolderKind.LOCAL if path in self._host.volumes else FolderKind.ABSENT
+            return FoundFolder(FolderKind.OTHER)
+        if (folder := self._host.volumes.get(path)) is None:
+            return FoundFolder(FolderKind.ABSENT)
+        mount_point = path if folder.is_mounted else "/"
+        return FoundFolder(FolderKind.LOCAL, Filesystem(mount_point=mount_point, has_files=bool(folder.rows)))
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:
         self.volumes[name].mark = mark

@@ -191,6 +191,8 @@ class FakeVolume:
 
     rows: tuple[int, ...] = ()
     mark: DataIdentity | None = None
+    is_mounted: bool = True
+    """False for the bare mount point of a host folder. Each folder has a disk of its own."""
 
 
 class FakeHost:

@@ -15,6 +15,7 @@ from tests.explore.test_hints import hints_of
     "scenario",
     [
         "folder lose-node return-node drain copy-folder",
+        "folder unmount good",
         "anonymous move-without-room move lose-node return-node",
         "anonymous kill-task move",
     ],

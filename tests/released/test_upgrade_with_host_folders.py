@@ -1,6 +1,7 @@
 """An upgrade from 1.1 records the data of running tasks, and neither moves nor stops any of them."""
 
 import json
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -60,3 +61,31 @@ def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_p
         worker.start()
         cluster.eventually(lambda: len(tasks() - before) == 4, "all tasks are back, also both that share a database")
         assert {node for _, _, node in tasks()} == {worker.name}
+
+
+@pytest.mark.parametrize("release", ["af0cc85"], indirect=True)
+def test_upgrade_records_the_disk_of_a_folder_that_is_in_use(release, tmp_path):
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    (disk / "rows").touch()
+    folder = tmp_path / "db"
+    folder.symlink_to(disk)
+    file = tmp_path / "shop.yaml"
+    file.write_text(json.dumps({"x-stackd": {"dialect": "compose"}, "services": {"db": a_service(f"{folder}:/mnt")}}))
+
+    with TemporaryDirectory(dir="/dev/shm") as blank_disk, cluster_of(1, started=False) as cluster:
+        (node,) = cluster.nodes
+        node.program = release.program
+        cluster.start()
+        cluster.form(managers=1)
+        run(node, "cluster", "update", "--allow-add", "host")
+        run(node, "apply", "-f", file)
+        node.stop()
+        node.program = STACKD
+        node.start()
+        cluster.until_ready(1)
+        run(node, "restart", "shop")
+
+        folder.unlink()
+        folder.symlink_to(blank_disk)
+        cluster.eventually(lambda: "missing" in node.cli("volume", "ls").out, "the folder's data is missing")

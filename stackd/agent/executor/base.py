@@ -16,7 +16,7 @@ from typing import Protocol
 import msgspec
 
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.host_folders import FolderKind
+from stackd.agent.executor.host_folders import FoundFolder
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
@@ -307,7 +307,7 @@ class VolumeBackend(Protocol):
         """
         ...
 
-    async def find_folder(self, path: str) -> FolderKind:
+    async def find_folder(self, path: str) -> FoundFolder:
         """Say what the host has at a bind mount's source."""
         ...
 

@@ -1,4 +1,4 @@
-"""Tells a folder on this node's own disk from one that other nodes may have too."""
+"""Tells a folder on this node's own disk from one that other nodes may have too, and identifies its filesystem."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from functools import partial
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
+from stackd.engine.state.filesystems import Filesystem
 from stackd.util.threads import run_detached
 
 _SHARED_FILESYSTEMS = frozenset({
@@ -20,10 +22,16 @@ _SHARED_FILESYSTEMS = frozenset({
 })  # fmt: skip
 """Types of network and cluster filesystems, without the prefix `fuse.`. Any other counts as local, which loses no data."""
 
+_TRANSIENT_FILESYSTEMS = frozenset({"overlay", "ramfs", "tmpfs"})
+"""Types whose ID can change with each mount."""
+
+_SEARCHED_DIRECTORIES = 200
+"""Number of directories after which a folder counts as having files."""
+
 LOOKUP_SECONDS = 3.0
 """Time after which a path that doesn't answer is taken to be on a local disk."""
 
-_lookups: dict[str, Future[FolderKind]] = {}
+_lookups: dict[str, Future[FoundFolder]] = {}
 """The unfinished lookups by path, so that a hung disk costs one thread."""
 
 
@@ -35,7 +43,15 @@ class FolderKind(enum.Enum):
     """A path on a shared filesystem, or no directory."""
 
 
-async def find_folder(path: str) -> FolderKind:
+class FoundFolder(NamedTuple):
+    """What a host has at a path. `real_path` is set if the path leads through a link."""
+
+    kind: FolderKind
+    filesystem: Filesystem | None = None
+    real_path: str = ""
+
+
+async def find_folder(path: str) -> FoundFolder:
     """Say what this host has at `path`."""
     if (lookup := _lookups.get(path)) is None:
         lookup = _lookups[path] = run_detached(partial(_inspect, path), "host folder")
@@ -43,20 +59,55 @@ async def find_folder(path: str) -> FolderKind:
     try:
         return await asyncio.wait_for(asyncio.wrap_future(lookup), LOOKUP_SECONDS)
     except OSError:  # a timeout, or a path that only Docker Engine may read
-        return FolderKind.LOCAL
+        return FoundFolder(FolderKind.LOCAL)
 
 
-def _inspect(path: str) -> FolderKind:
+def _inspect(path: str) -> FoundFolder:
     if is_shared(path, _filesystems()):
-        return FolderKind.OTHER  # without touching a file server, which may hang
+        return FoundFolder(FolderKind.OTHER)  # without touching a file server, which may hang
+    kind = _kind_at(path)
+    real_path = os.path.realpath(path)
+    filesystems = _filesystems()
+    if is_shared(real_path, filesystems):
+        return FoundFolder(FolderKind.OTHER)
+    if kind is not FolderKind.LOCAL:
+        return FoundFolder(kind)
+    link_target = _as_text(real_path) if real_path != path else ""
+    return FoundFolder(kind, _identify(real_path, filesystems), link_target)
+
+
+def _kind_at(path: str) -> FolderKind:
     try:
         os.stat(os.path.join(path, "."))  # the dot triggers an automount
-        kind = FolderKind.LOCAL
     except NotADirectoryError:
-        kind = FolderKind.OTHER
+        return FolderKind.OTHER
     except FileNotFoundError:
-        kind = FolderKind.ABSENT
-    return FolderKind.OTHER if is_shared(os.path.realpath(path), _filesystems()) else kind
+        return FolderKind.ABSENT
+    return FolderKind.LOCAL
+
+
+def _identify(path: str, filesystems: Mapping[str, str]) -> Filesystem:
+    mount_point = _mount_point_of(path, filesystems)
+    is_transient = filesystems.get(mount_point) in _TRANSIENT_FILESYSTEMS
+    filesystem_id = "" if is_transient else f"{os.statvfs(path).f_fsid:x}"
+    return Filesystem(mount_point=_as_text(mount_point), id=filesystem_id, has_files=_has_files(path))
+
+
+def _as_text(path: str) -> str:
+    """Make a path fit for a report. A link can lead to a name that isn't UTF-8."""
+    return os.fsencode(path).decode(errors="replace")
+
+
+def _has_files(path: str) -> bool:
+    """Return False for a tree of empty directories, such as `lost+found`, or those that Docker creates for bind mounts."""
+    directories = [path]
+    for directory in directories:
+        with os.scandir(directory) as entries:
+            for entry in entries:
+                if not entry.is_dir(follow_symlinks=False) or len(directories) >= _SEARCHED_DIRECTORIES:
+                    return True
+                directories.append(entry.path)
+    return False
 
 
 def _filesystems() -> dict[str, str]:
@@ -65,5 +116,10 @@ def _filesystems() -> dict[str, str]:
 
 def is_shared(path: str, filesystems: Mapping[str, str]) -> bool:
     """Return True if the innermost mount that contains `path` is shared. `filesystems` has the types by mount point."""
-    kinds = (filesystems.get(str(one)) for one in (PurePosixPath(path), *PurePosixPath(path).parents))
-    return next(filter(None, kinds), "").removeprefix("fuse.") in _SHARED_FILESYSTEMS
+    kind = filesystems.get(_mount_point_of(path, filesystems), "")
+    return kind.removeprefix("fuse.") in _SHARED_FILESYSTEMS
+
+
+def _mount_point_of(path: str, filesystems: Mapping[str, str]) -> str:
+    outwards = map(str, (PurePosixPath(path), *PurePosixPath(path).parents))
+    return next((folder for folder in outwards if folder in filesystems), "/")

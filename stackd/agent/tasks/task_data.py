@@ -48,8 +48,8 @@ async def find_data(task: TaskProgress, controller: Controller, volumes: VolumeB
     assignment, found = task.assignment, []
     for path, mount in writable_folders(task.spec).items() if assignment.slot else ():
         fixed, is_template, _ = path.partition("{{")
-        kind = await volumes.find_folder(posixpath.dirname(fixed) if is_template else path)
-        if kind is FolderKind.LOCAL or (kind is FolderKind.ABSENT and mount.create_host_path):
+        folder = await volumes.find_folder(posixpath.dirname(fixed) if is_template else path)
+        if folder.kind is FolderKind.LOCAL or (folder.kind is FolderKind.ABSENT and mount.create_host_path):
             found.append(DataMount(name=path, target=mount.target))
     for target in await controller.volume_targets() if task.spec.lifecycle else ():
         name = kept_volume_name(assignment.service_id, assignment.service, assignment.slot, target)

@@ -66,7 +66,8 @@ class VolumeInventory:
             self._due.set()
         for found in copies:
             if mismatch := find_mismatch(expected[found.name], found):
-                raise TaskFault("agent.volume.mismatch", f"volume {found.name} {mismatch}", hint="run `stackd status`")
+                kind = "host folder" if is_folder(found.name) else "volume"
+                raise TaskFault("agent.volume.mismatch", f"{kind} {found.name} {mismatch}", hint="run `stackd status`")
 
     async def absent(self, names: Iterable[str]) -> tuple[str, ...]:
         """Return those of the volumes that this node doesn't have, and isn't expected to. Raises TaskFault."""
@@ -77,8 +78,9 @@ class VolumeInventory:
         """Describe volumes and host folders. A folder belongs to the user, so it has no mark."""
         found = await self._volumes.find_volumes([name for name in names if not is_folder(name)], with_marked=with_marked)
         for path in filter(is_folder, names):
-            is_absent = await self._volumes.find_folder(path) is FolderKind.ABSENT
-            found.append(FoundCopy(name=path, state=DiskState.ABSENT if is_absent else DiskState.OPAQUE))
+            folder = await self._volumes.find_folder(path)
+            state = DiskState.ABSENT if folder.kind is FolderKind.ABSENT else DiskState.OPAQUE
+            found.append(FoundCopy(name=path, state=state, filesystem=folder.filesystem, real_path=folder.real_path))
         return found
 
     async def first_report(self, *, can_inspect: bool) -> tuple[FoundCopy, ...] | None:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import posixpath
-
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import host_folders, is_folder, writable_folders
+from stackd.engine.state.persistent_volumes import host_folders, is_folder, normalize_name, writable_folders
 from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.view import View
 from stackd.spec.stack import BackupSettings, ServiceSettings, TaskSpec
@@ -17,7 +15,8 @@ def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str
     if settings is None or not settings.folders:
         return ()
     folders = writable_folders(spec).items()
-    named = (path for path, mount in folders if {path, posixpath.normpath(mount.target)}.intersection(settings.folders))
+    entries = set(map(normalize_name, settings.folders))
+    named = (path for path, mount in folders if path in entries or normalize_name(mount.target) in entries)
     return tuple(path for path in named if "{{" not in path and "@" not in path)  # @ separates the node in a snapshot's label
 
 
@@ -41,5 +40,5 @@ def protected_folders(view: View, service: Service, spec: TaskSpec) -> list[str]
 
 def reaches_folder(spec: TaskSpec, name: str) -> bool:
     """Return True if `name` is a host folder, and a task mounts it, a part of it, or a writable folder around it."""
-    sources = ((posixpath.normpath(one.source), one.read_only) for one in (host_folders(spec) if is_folder(name) else ()))
+    sources = ((normalize_name(one.source), one.read_only) for one in (host_folders(spec) if is_folder(name) else ()))
     return any(is_within(path, name) or (is_within(name, path) and not read_only) for path, read_only in sources)

@@ -12,6 +12,7 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
+from stackd.engine.state.filesystems import Filesystem, is_disk_missing
 
 DATA_IDENTITY_LEVEL = 7
 """Cluster feature level from which the identity of data is stored, and written to the nodes' disks."""
@@ -52,7 +53,10 @@ class DiskState(enum.StrEnum):
 
 
 class FoundCopy(Record):
-    """A node's report of what its disk has under a volume's name. `written_at` is the latest change of its top directories."""
+    """A node's report of what its disk has under a volume's name. `written_at` is the latest change of its top directories.
+
+    A host folder has a `filesystem` if the node can read it, and a `real_path` if its own path leads through a link.
+    """
 
     needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
 
@@ -61,6 +65,8 @@ class FoundCopy(Record):
     mark: DataIdentity | None = None
     written_at: Instant = Instant(0)
     is_in_use: bool = False
+    filesystem: Annotated[Filesystem | None, since(9)] = None
+    real_path: Annotated[str, since(9)] = ""
 
 
 class DataMount(Record):
@@ -87,12 +93,17 @@ class ExpectedCopy(Record):
       a user has just chosen it, so anything on the disk is accepted.
     - `is_disputed`: a user must choose between copies. Until then, the node keeps the tasks that run on this one. It is
       False while all the volume's services are stopped.
+    - `filesystem`: where a host folder's data was last seen.
+    - `feature_level`: the cluster's. A node answers each changed expectation with a report, so an upgraded cluster gets the
+      fields that it couldn't store before.
     """
 
     name: str
     mark: DataIdentity | None = None
     confirmed: DataIdentity | None = None
     is_disputed: bool = False
+    filesystem: Filesystem | None = None
+    feature_level: int = 0
 
 
 def find_mismatch(expected: ExpectedCopy, found: FoundCopy) -> Mismatch | None:
@@ -100,7 +111,7 @@ def find_mismatch(expected: ExpectedCopy, found: FoundCopy) -> Mismatch | None:
     confirmed, mark = expected.confirmed, found.mark
     if expected.mark is not None and confirmed is None:
         return None
-    if found.state is DiskState.ABSENT:
+    if found.state is DiskState.ABSENT or is_disk_missing(expected.filesystem, found.filesystem):
         return Mismatch.MISSING
     if confirmed is not None and found.state is not DiskState.OPAQUE:
         if mark is None and found.state is DiskState.EMPTY:

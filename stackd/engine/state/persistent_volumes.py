@@ -42,6 +42,13 @@ def is_folder(name: str) -> bool:
     return name.startswith("/")
 
 
+def normalize_name(name: str) -> str:
+    """Return the name under which data is recorded. A host folder's path loses its dots and its extra slashes."""
+    if not is_folder(name):
+        return name
+    return posixpath.normpath("/" + name.lstrip("/"))
+
+
 def host_folders(spec: TaskSpec) -> list[Mount]:
     """Return the bind mounts that may hold a service's own files on its node."""
     return [
@@ -55,7 +62,7 @@ def host_folders(spec: TaskSpec) -> list[Mount]:
 def writable_folders(spec: TaskSpec) -> dict[str, Mount]:
     """Return the bind mounts that are data if their node finds a directory on its own disk there, by normalized path."""
     mounts = (one for one in host_folders(spec) if not one.read_only and is_folder(one.source) and not _is_per_task(one))
-    by_path = {"/" + posixpath.normpath(one.source).lstrip("/"): one for one in mounts}
+    by_path = {normalize_name(one.source): one for one in mounts}
     return {path: one for path, one in by_path.items() if path not in _SCRATCH_FOLDERS}
 
 

@@ -14,6 +14,7 @@ from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.canary import Canary
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, DataMount, FoundCopy
+from stackd.engine.state.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -266,6 +267,13 @@ class Volume(Record, tag="volume"):
     started_empty: Annotated[bool, since(8)] = False
     holds: Annotated[tuple[int, ...], since(8)] = ()
     """The tokens of the backups and moves that may pause or stop the member that uses it, which then counts as missing."""
+    filesystem: Annotated[Filesystem | None, since(9)] = None
+    """Where a host folder's data was last seen."""
+
+    @property
+    def lacks_disk(self) -> bool:
+        """Return True if the node has reported an empty directory in place of this host folder's filesystem."""
+        return self.found is not None and is_disk_missing(self.filesystem, self.found.filesystem)
 
     @property
     def key(self) -> str:

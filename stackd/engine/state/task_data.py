@@ -61,7 +61,11 @@ def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tup
     """Return the names of the data without which a replica must not start."""
     if not slot or service.settings.when_lost is WhenLost.EMPTY:
         return replica_volumes(view, service.name, spec, slot)
-    known = (path for path in _known_folders(view, spec, slot) if _folders_pin(view, service, spec))
+    known = (
+        path
+        for path in _known_folders(view, spec, slot)
+        if _folders_pin(view, service, spec) or _awaits_disk(view, service, slot, path)
+    )
     folders = dict.fromkeys((*known, *protected_folders(view, service, spec)))
     return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
 
@@ -102,6 +106,12 @@ def own_anonymous_volumes(view: View, service: Service, slot: int | None = None)
 def _known_folders(view: View, spec: TaskSpec, slot: int) -> list[str]:
     """Return the writable host folders that some node has on its own disk. Those of global services describe their hosts."""
     return [path for path in writable_folders(spec) if view.copies_of(path)] if slot and spec.container.mounts else []
+
+
+def _awaits_disk(view: View, service: Service, slot: int, path: str) -> bool:
+    """Return True if a replica's own folder is a bare mount point, which no dialect may start on."""
+    holder = Holder(service=service.name, slot=slot)
+    return any(copy.lacks_disk and holder in copy.holders for copy in view.copies_of(path))
 
 
 def _folders_pin(view: View, service: Service, spec: TaskSpec) -> bool:

@@ -18,6 +18,7 @@ from stackd.engine.state.data_identity import (
     Mismatch,
     find_mismatch,
 )
+from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
@@ -70,7 +71,14 @@ def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -
     identity = DataIdentity(lineage=lineage, generation=generation)
     target = max((one.target for one in view.copies_of(copy.name)), default="")
     return replace(
-        copy, identity=identity, confirmed=None, candidacy=None, target=target, abandoned_by=None, started_empty=False
+        copy,
+        identity=identity,
+        confirmed=None,
+        candidacy=None,
+        target=target,
+        abandoned_by=None,
+        started_empty=False,
+        filesystem=None,
     )
 
 
@@ -88,7 +96,7 @@ def is_gone(copy: Volume) -> bool:
 def expectation_of(copy: Volume) -> ExpectedCopy:
     """Return what a copy's node must find on its disk, and the mark that it should write."""
     mark = copy.identity and replace(copy.identity, is_retired=is_stale(copy))
-    return ExpectedCopy(name=copy.name, mark=mark, confirmed=copy.confirmed)
+    return ExpectedCopy(name=copy.name, mark=mark, confirmed=copy.confirmed, filesystem=copy.filesystem)
 
 
 def mismatch_of(copy: Volume) -> Mismatch | None:
@@ -103,8 +111,14 @@ def is_disputed(copy: Volume) -> bool:
 
 def describe_dispute(copy: Volume) -> str:
     """Return the sentence that says why a copy is disputed."""
-    reason = mismatch_of(copy) if copy.holders else "may be newer than the copy that the cluster has recorded"
-    return f"{describe_data(copy)} on {copy.hostname or copy.node_id} {reason}"
+    subject = f"{describe_data(copy)} on {copy.hostname or copy.node_id}"
+    if not copy.holders:
+        return f"{subject} may be newer than the copy that the cluster has recorded"
+    if copy.lacks_disk and copy.filesystem and copy.found:
+        if is_unmounted(copy.filesystem, copy.found.filesystem):
+            return f"{subject} is empty, because no disk is mounted at {copy.filesystem.mount_point}"
+        return f"{subject} is empty, and on another filesystem than its data was"
+    return f"{subject} {mismatch_of(copy)}"
 
 
 def find_dispute(view: View, name: str, node_id: NodeId) -> Volume | None:
@@ -119,8 +133,11 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     """
     copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name) if tracks_identity(view) else ()
     copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
+    level = view.cluster.feature_level if view.cluster is not None else 0
     return tuple(
-        replace(expectation_of(copy), is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name))
+        replace(
+            expectation_of(copy), feature_level=level, is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name)
+        )
         for copy in copies
         if copy.since and not copy.removing and "{{" not in copy.name
     )

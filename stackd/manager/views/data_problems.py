@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from stackd.api.views import ProblemView, rfc3339
@@ -12,6 +13,7 @@ from stackd.engine.state.data_history import (
     is_image_lost,
 )
 from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
@@ -45,15 +47,19 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
     if len(held) > 1 and disputed.holders:  # the other replicas' copies are no alternative
         copies = [copy for copy in copies if copy is disputed or not copy.holders]
     node = node_argument(view, disputed.node_id)
+    argument = shlex.quote(name)
     choices = [
-        f"use the copy on {copy.hostname}: `stackd volume release {name} --to {node_argument(view, copy.node_id)}`"
+        f"use the copy on {copy.hostname}: `stackd volume release {argument} --to {node_argument(view, copy.node_id)}`"
         for copy in copies
         if not is_gone(copy) and copy.node_id in view.nodes and (copy.node_id not in data_history(view).awaited)
     ]
-    if view.cluster is not None and view.cluster.backup_targets:
-        choices.append(f"restore a backup: `stackd volume restore {name} --to {node}`")
+    if disputed.filesystem is not None and disputed.filesystem.mount_point != "/":
+        choices.insert(0, f"check that its disk is mounted at {disputed.filesystem.mount_point}")
+    may_have_backup = disputed.backup is not None or not is_folder(name)
+    if may_have_backup and view.cluster is not None and view.cluster.backup_targets:
+        choices.append(f"restore a backup: `stackd volume restore {argument} --to {node}`")
     if is_gone(disputed):
-        choices.append(f"start empty: `stackd volume rm {name} --node {node}`")
+        choices.append(f"start empty: `stackd volume rm {argument} --node {node}`")
     return ProblemView(
         level=ACT if users else KNOW,
         kind="volume",
@@ -112,7 +118,7 @@ def _unreported_nodes(view: View) -> Iterator[ProblemView]:
         steps.append("if the manager's address is new, restart the workers with --manager-addr")
     steps.append(f"remove those that are gone: `stackd node rm {' '.join(node_argument(view, node.id) for node in nodes)}`")
     volumes = sorted({copy.name for node in nodes for copy in view.volumes_on(node.id) if copy.holders})
-    steps += [f"if {name} is lost: `stackd volume restore {name} --to NODE`" for name in volumes]
+    steps += [f"if {name} is lost: `stackd volume restore {shlex.quote(name)} --to NODE`" for name in volumes]
     if any(ENTRY_LABEL in dict(node.labels) for node in nodes):
         steps.append("replace lost entry nodes: `stackd node update --entry on NODE`")
     yield ProblemView(

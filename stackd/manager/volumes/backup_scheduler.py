@@ -177,6 +177,7 @@ class VolumeBackupScheduler:
         """Have a volume's node apply the retention policy to the snapshots of the volume's own history."""
         view, operations, repository = self._writer.view, self._backups.operations(copy.node_id), self._backups.unseal(target)
         found = (await operations.result(repository, ListSnapshots(label=work.label))).snapshots
+        copy = view.volumes.get(copy.key) or copy  # a new history may have begun during the backup
         own = history_of(view, copy).select(found)
         if is_forked(own):
             await self._writer.execute(ReportFork(name=copy.name, node_id=copy.node_id))

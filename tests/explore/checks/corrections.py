@@ -18,7 +18,9 @@ class Corrections(Check):
     def step_began(self, step):
         if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
             self._due = None
-        if self.exempt(step.name in ("kill-task", "outage", "lose-disk", "reset-disk"), "one of its new tasks is killed"):
+        if self.exempt(
+            step.name in ("kill-task", "outage", "lose-disk", "unmount", "reset-disk"), "one of its new tasks is killed"
+        ):
             self._due = None
 
     def node_left(self, node):

@@ -44,7 +44,7 @@ class Hints(Check):
                 self.require(
                     copy.name in text and copy.hostname in text, "a hint drops data that it doesn't name", copy.key, text
                 )
-                is_there = _is_connected(cluster, copy.node_id) and copy.name in nodes[copy.node_id].host.volumes
+                is_there = _is_connected(cluster, copy.node_id) and _has_copy(nodes[copy.node_id].host, copy.name)
                 is_choice = self.exempt("--to" in line, "choose between two copies")
                 self.require(not is_there or is_choice, "a hint drops data on a connected node", copy.key, text)
 
@@ -86,3 +86,7 @@ def _dropped_by(view, given):
             )
         ):
             yield old
+
+
+def _has_copy(host, name):
+    return name in host.volumes and host.volumes[name].is_mounted

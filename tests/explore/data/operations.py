@@ -42,7 +42,16 @@ NEIGHBOURS = {
 """The other operations that are tried on shapes with rows."""
 
 
-WITHOUT_BACKUPS = {"move", "move-without-room", "copy-folder", "release", "lose-disk", "stop-daemon", "restore-cluster"}
+WITHOUT_BACKUPS = {
+    "move",
+    "move-without-room",
+    "copy-folder",
+    "release",
+    "lose-disk",
+    "unmount",
+    "stop-daemon",
+    "restore-cluster",
+}
 """The operations of this module that are tried on a host folder and on an anonymous volume."""
 
 
@@ -170,6 +179,11 @@ async def _reboot_with(run, volumes):
 @data_operation("lose-disk", lambda run: _home(run) not in run.lost)
 async def lose_disk(run):
     await _reboot_with(run, {})
+
+
+@data_operation("unmount", lambda run: run.shape.data_mount == FOLDER and _home(run) not in run.lost)
+async def boot_without_disk(run):
+    await _reboot_with(run, {run.world.volume: FakeVolume(is_mounted=False)})
 
 
 @data_operation("reset-disk", lambda run: _home(run) not in run.lost and run.world.saved_log)

@@ -11,7 +11,7 @@ from typing import Any
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.errors import translate_errors
-from stackd.agent.executor.host_folders import FolderKind, find_folder
+from stackd.agent.executor.host_folders import FoundFolder, find_folder
 from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.errors import TaskFault
 from stackd.engine.state.data_identity import (
@@ -51,7 +51,7 @@ class DockerVolumes:
                 volumes += filter(None, [await asyncio.wrap_future(self._engine.volume(name, make=False))])
         return await asyncio.to_thread(_inspect_all, names, {one["Name"]: one for one in volumes})
 
-    async def find_folder(self, path: str) -> FolderKind:
+    async def find_folder(self, path: str) -> FoundFolder:
         return await find_folder(path)
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:

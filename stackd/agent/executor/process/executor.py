@@ -14,7 +14,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.agent.executor.host_folders import FolderKind, find_folder
+from stackd.agent.executor.host_folders import FoundFolder, find_folder
 from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, detect
 from stackd.agent.executor.process.controller import ProcessController
@@ -124,7 +124,7 @@ class ProcessVolumes:
 
         return await asyncio.to_thread(inspect)
 
-    async def find_folder(self, path: str) -> FolderKind:
+    async def find_folder(self, path: str) -> FoundFolder:
         return await find_folder(path)
 
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:

@@ -19,7 +19,7 @@ from stackd.engine.admit.inputs import (
     ReportSurvey,
     ReportUpkeep,
 )
-from stackd.engine.state.backup_pauses import pause_backups
+from stackd.engine.state.backup_pauses import pause_after_release, pause_backups
 from stackd.engine.state.data_history import (
     data_history,
     foreign_backup,
@@ -30,6 +30,7 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.stack_data import active_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import DataKind, kind_of, users_of
@@ -84,10 +85,14 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
         if before.removing or not (before.since or (found.mark and not before.holders)):
             continue
         copy = _with_report(draft, before, found)
-        is_dispensable = kind_of(copy) is not DataKind.VOLUME and not users_of(draft, copy, pinned=True)
-        if is_gone(copy) and (is_dispensable or copy.candidacy is Candidacy.FOUND):
+        draft.put(copy)
+        if is_gone(copy) and _is_dispensable(draft, copy):
+            if copy.backup is not None and users_of(draft, copy):
+                pause_after_release(draft, copy)
             draft.delete(Volume, copy.key)
             continue
+        if copy.backup is not None and is_unmounted(before.filesystem, copy.filesystem):
+            copy = _with_new_history(draft, copy)
         if _is_left_by_rehearsal(draft, copy, found):
             copy, dirty.garbage = replace(copy, discarded=True), True
             draft.event("volume.discarded", copy.name, f"a rehearsal has left this volume on {copy.hostname}")
@@ -96,6 +101,22 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
             draft.event("volume.disputed", copy.name, describe_dispute(copy))
     awaited = data_history(draft).awaited
     update_data_history(draft, awaited=tuple(one for one in awaited if one != given.node_id and one in draft.nodes))
+
+
+def _is_dispensable(view: View, copy: Volume) -> bool:
+    """Return True if no task has to wait for a copy that is gone, so that it can be forgotten."""
+    if copy.candidacy is Candidacy.FOUND:
+        return True
+    if kind_of(copy) is DataKind.VOLUME:
+        return False
+    return not users_of(view, copy, pinned=True)
+
+
+def _with_new_history(draft: Draft, copy: Volume) -> Volume:
+    """Protect the snapshots of a folder that has files without its disk. They may be a copy of its data, or strays."""
+    text = f"the folder on {copy.hostname} has files, but its disk is no longer mounted; all snapshots so far are kept"
+    draft.event("volume.forked", copy.name, text)
+    return as_next_generation(draft, copy, new_lineage(copy, draft.now))
 
 
 def _is_left_by_rehearsal(view: View, copy: Volume, found: FoundCopy) -> bool:
@@ -109,12 +130,12 @@ def _is_left_by_rehearsal(view: View, copy: Volume, found: FoundCopy) -> bool:
 def _with_report(view: View, before: Volume, found: FoundCopy) -> Volume:
     """Return the record of a copy after its node has said what is on the disk."""
     copy = before if found == before.found else replace(before, found=found, found_at=view.now)
-    if found.state is DiskState.ABSENT:
+    if found.state is DiskState.ABSENT or copy.lacks_disk:
         return copy
     if (mark := found.mark) is None:
         identity = identity_of(copy)  # adopts a volume from before the upgrade
         confirmed = {DiskState.OPAQUE: identity, DiskState.EXTERNAL: None}.get(found.state, copy.confirmed)
-        return replace(copy, identity=identity, confirmed=confirmed)
+        return replace(copy, identity=identity, confirmed=confirmed, filesystem=found.filesystem or copy.filesystem)
     identity = replace(mark, is_retired=False)
     is_ahead = copy.identity is None or identity.follows(copy.identity)
     if not copy.holders and (is_ahead or mismatch_of(copy) is Mismatch.REPLACED):
