@@ -25,7 +25,7 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.inputs import DeployRevision, FullPass, Input, RaiseLevel, ReportTasks, StageContent
+from stackd.engine.admit.inputs import ApplyStacks, FullPass, Input, RaiseLevel, ReportTasks, StageContent
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, SpecRow, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -171,7 +171,7 @@ def deploy(bench: EngineHarness, case: Case, settings: ServiceSettings | None = 
             ),
             networks=(NETWORK,) if case.networked else (),
         )
-        bench.decide([DeployRevision(label="bench", source="", stacks=(manifest,), principal=PRINCIPAL)])
+        bench.decide([ApplyStacks(label="bench", stacks=(manifest,), principal=PRINCIPAL)])
 
 
 def measure(case: Case) -> None:
@@ -247,7 +247,7 @@ def measure_unplaceable(replicas: int) -> None:
         bench.decide([StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))])
         service = ServiceManifest(name="web", spec=spec_digest(spec), settings=ServiceSettings(replicas=replicas))
         stack = StackManifest(name="bench", owner=Owner(), services=(service,), networks=(SMALL_NETWORK,))
-        bench.decide([DeployRevision(label="bench", source="", stacks=(stack,), principal=PRINCIPAL)])
+        bench.decide([ApplyStacks(label="bench", stacks=(stack,), principal=PRINCIPAL)])
         begin = time.process_time()
         status = status_view(bench.store.view, leader="", version="", looks={})
         seconds = time.process_time() - begin
@@ -263,9 +263,9 @@ def measure_apply(replicas: int) -> None:
     bench = EngineHarness(10)
     key = RootKey(bytes(32))
 
-    def command(image: str) -> tuple[PreparedStacks, DeployRevision]:
+    def command(image: str) -> tuple[PreparedStacks, ApplyStacks]:
         prepared = prepare([(a_stack("bench", a_service(image=image, replicas=replicas)), Owner())], key)
-        return prepared, DeployRevision(label=image, source="", stacks=prepared.manifests, principal=PRINCIPAL)
+        return prepared, ApplyStacks(label=image, stacks=prepared.manifests, principal=PRINCIPAL)
 
     def time_plan(image: str, *, brief: bool) -> float:
         prepared, deployment = command(image)

@@ -52,7 +52,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
     - `only`: if set, all other stacks stay as they are. With `is_hotfix`, these pass no gate.
-    - `keeps_drift`, `takes_volumes`: as in `DeployRevision`.
+    - `keeps_drift`, `takes_volumes`: as in `DeployCommit`.
     - `gate_state`: changes when stacks of the same commit may have stopped waiting.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, new_id
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import DeployRevision, Input, RaiseLevel, Reply
+from stackd.engine.admit.inputs import ApplyStacks, Input, RaiseLevel, Reply
 from stackd.engine.check import check_state
 from stackd.engine.slots.manifest_retention import contents_of
 from stackd.engine.state.store import Store
@@ -198,9 +198,8 @@ class SimulatedCluster:
     async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
         """Deploy stacks to the simulated cluster, as a sync from a git repository would."""
         prepared = prepare([(stack, Owner()) for stack in stacks], self.key)
-        command = DeployRevision(
+        command = ApplyStacks(
             label=label or f"at {asyncio.get_running_loop().time():.3f}",
-            source="",
             stacks=prepared.manifests,
             principal=SYSTEM,
             prune=prune,

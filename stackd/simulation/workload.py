@@ -19,7 +19,7 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import (
     Applied,
-    DeployRevision,
+    ApplyStacks,
     ForceUpdate,
     Input,
     Rejected,
@@ -217,7 +217,7 @@ class Workload:
     def _put(self, kind: str, stack: StackSpec) -> Change:
         self._stacks[stack.name] = stack
         prepared = self._prepare(stack)
-        command = DeployRevision(label=kind, source="", stacks=prepared.manifests, principal=SYSTEM)
+        command = ApplyStacks(label=kind, stacks=prepared.manifests, principal=SYSTEM)
         return Change(kind, (_staged(prepared), command))
 
     def _prepare(self, stack: StackSpec) -> PreparedStacks:

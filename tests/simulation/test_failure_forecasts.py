@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import ApplyStacks
 from stackd.engine.failure_forecast import working_tasks
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.manager.deploy.plan import PlanOptions, make_plan
@@ -23,7 +23,7 @@ CRASHING = "img:exits-1-after-1s"
 
 def plan_of(cluster, stack):
     store, prepared = cluster.leader.writer.store, prepare([(stack, Owner())], cluster.key)
-    command = DeployRevision(label="next", source="", stacks=prepared.manifests, principal=SYSTEM)
+    command = ApplyStacks(label="next", stacks=prepared.manifests, principal=SYSTEM)
     return make_plan(store.freeze().view, store.fork(), prepared, command, asked=PlanOptions(failures=True))
 
 

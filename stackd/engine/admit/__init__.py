@@ -44,7 +44,7 @@ from stackd.engine.admit.commands.data_rollback import (
     report_data_rollback,
     start_data_rollback,
 )
-from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
+from stackd.engine.admit.commands.deploy import apply_stacks, deploy_commit, restore_stacks, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
 from stackd.engine.admit.commands.environment_keys import change_environment_key
 from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
@@ -83,6 +83,7 @@ from stackd.engine.admit.inputs import (
     AddRecoveryKey,
     AdmitNode,
     Applied,
+    ApplyStacks,
     ApproveSource,
     AttachContainer,
     BindNode,
@@ -94,7 +95,7 @@ from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,
     CreateSignIn,
-    DeployRevision,
+    DeployCommit,
     DetachContainer,
     FinishRootRotation,
     ForceUpdate,
@@ -126,6 +127,7 @@ from stackd.engine.admit.inputs import (
     RemoveUser,
     RemoveVolume,
     RenewNetworkKeys,
+    RepairStacks,
     Reply,
     ReportAgreement,
     ReportBackup,
@@ -152,6 +154,7 @@ from stackd.engine.admit.inputs import (
     ReportUserCertificate,
     ReportVolumes,
     RestartVolumeUsers,
+    RestoreStacks,
     ResumeBackups,
     RetryServices,
     RevokeSignIns,
@@ -209,7 +212,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
         if not isinstance(given, OBSERVATIONS):
             if draft.level < FEATURE_LEVEL:
                 _check_feature_level(draft, given)
-            if isinstance(given, DeployRevision):
+            if isinstance(given, DeployCommit):
                 if given.cluster is not None:
                     return _deploy_with_cluster_file(draft, dirty, given, given.cluster)
                 given = effective_deployment(draft, given)
@@ -224,7 +227,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
         return Rejected(code="engine.fault", message=f"internal error while processing the request: {fault}", fault=fault)
 
 
-def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployRevision, changes: ClusterChanges) -> Applied:
+def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployCommit, changes: ClusterChanges) -> Applied:
     """Apply a commit's cluster file and then its stacks, which have only the rights of their source."""
     configure_cluster(draft, dirty, given, changes, partial(_apply_as_admin, draft, dirty))
     given = effective_deployment(draft, given)
@@ -310,10 +313,16 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return raise_level(draft, dirty, given)
         case StageContent():
             return stage_content(draft, given)
-        case DeployRevision() if given.repairs:
+        case RepairStacks():
             return repair_stacks(draft, dirty, given)
-        case DeployRevision():
-            return (deploy_without_tasks if given.data_rollback else deploy_revision)(draft, dirty, given)
+        case ApplyStacks():
+            return apply_stacks(draft, dirty, given)
+        case DeployCommit():
+            return deploy_commit(draft, dirty, given)
+        case RestoreStacks() if given.data_rollback:
+            return deploy_without_tasks(draft, dirty, given)
+        case RestoreStacks():
+            return restore_stacks(draft, dirty, given)
         case RemoveStack():
             return remove_stack(draft, dirty, given)
         case ScaleService():

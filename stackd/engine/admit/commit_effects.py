@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from stackd.base.ids import Entropy
 from stackd.engine.admit.commands.deploy import stage_content, write_stacks
-from stackd.engine.admit.inputs import DeployRevision, StageContent
+from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.unchanged_stacks import effective_deployment
 from stackd.engine.outcome.revisions import latest_revision
@@ -18,7 +18,7 @@ from stackd.engine.state.store import Tables
 
 
 def changed_stacks(
-    state: Tables, given: DeployRevision, content: Callable[[], StageContent], is_gated: Callable[[str], bool], entropy: Entropy
+    state: Tables, given: DeployCommit, content: Callable[[], StageContent], is_gated: Callable[[str], bool], entropy: Entropy
 ) -> set[str]:
     """Return the stacks that `given` would change, other than by undoing manual changes. `content` returns its new specs and
     files. Stacks that aren't `is_gated` may be included although they would not change.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
-from stackd.engine.admit.inputs import DeployRevision, Input
+from stackd.engine.admit.inputs import DeployCommit, Input
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
@@ -43,7 +43,7 @@ class Precondition:
     subject: Subject | None = None
     basis: object = None
     commit: str = ""
-    deployment: DeployRevision | None = None
+    deployment: DeployCommit | None = None
 
     @classmethod
     def of(cls, view: View, subject: Subject) -> Precondition:
@@ -53,11 +53,9 @@ class Precondition:
         """Return True if the plan still describes what `inputs` would do."""
         if self.subject is not None and _basis(view, self.subject) != self.basis:
             return False
-        return not self.commit or all(
-            self._covers(one) for one in inputs if isinstance(one, DeployRevision) and not one.repairs
-        )
+        return not self.commit or all(self._covers(one) for one in inputs if isinstance(one, DeployCommit))
 
-    def _covers(self, given: DeployRevision) -> bool:
+    def _covers(self, given: DeployCommit) -> bool:
         """Return True if a deployment is the planned one, apart from the stacks that it leaves for later."""
         if (planned := self.deployment) is None or given.label != planned.label or not set(given.prune) <= set(planned.prune):
             return False

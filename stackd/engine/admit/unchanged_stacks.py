@@ -18,7 +18,7 @@ from stackd.engine.admit.commands.holds import without_held_stacks
 from stackd.engine.admit.commands.previews import check_previews
 from stackd.engine.admit.commands.stack_objects import listed_names, objects_of
 from stackd.engine.admit.default_executor import with_default_executors
-from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.inputs import Applied, DeployCommit
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.state.definitions import has_drifted
@@ -28,31 +28,31 @@ from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Row
 from stackd.engine.state.release_history import current_release, definition_of, has_failed_release
 from stackd.engine.state.releases import RELEASES_LEVEL
-from stackd.engine.state.values import PrincipalKind, StackKeys
+from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import ExternalKind
 
 _CHANGED = ManifestDigest("")
 
 
-def effective_deployment(draft: Draft, given: DeployRevision) -> DeployRevision:
+def effective_deployment(draft: Draft, given: DeployCommit) -> DeployCommit:
     """Return what is left to admit of a deploy command: the stacks that may change, with those that are held as they run."""
     return _without_drifted_stacks(draft, without_held_stacks(draft, without_unchanged_stacks(draft, given)))
 
 
-def _is_ordinary_commit(given: DeployRevision) -> bool:
-    """Return True for a source's commit, unless it adopts, rolls back, or names a stack twice and will be refused."""
+def _is_ordinary_commit(given: DeployCommit) -> bool:
+    """Return True unless a commit adopts stacks, or names a stack twice and will be refused."""
     names = {stack.name for stack in given.stacks}
     is_unambiguous = len(names) == len(given.stacks) and names.isdisjoint(given.prune)
-    return given.principal.kind is PrincipalKind.SOURCE and is_unambiguous and not (given.adopt or given.back_from)
+    return is_unambiguous and not given.adopt
 
 
-def _without_drifted_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
+def _without_drifted_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:
     """Leave out the stacks in which a commit would only undo manual changes. A new shared config or secret is a change.
 
     Without `keeps_drift`, this applies only to stacks that would return to a failed release while their next one waits.
     """
-    failed = {name for name in given.left if has_failed_release(draft, name)} if not given.repairs else set()
+    failed = {name for name in given.left if has_failed_release(draft, name)}
     if not (given.keeps_drift or failed) or draft.level < RELEASES_LEVEL or not _is_ordinary_commit(given):
         return given
     renewed: set[str] = set()
@@ -78,7 +78,7 @@ def _without_drifted_stacks(draft: Draft, given: DeployRevision) -> DeployRevisi
     )
 
 
-def _digest_if_drifted(view: View, given: DeployRevision, stack: StackManifest) -> ManifestDigest:
+def _digest_if_drifted(view: View, given: DeployCommit, stack: StackManifest) -> ManifestDigest:
     """Return the digest of a stack's release if the stack was changed by hand and gets no other release, or else ""."""
     present = view.stacks.get(stack.name)
     if present is None or present.owner != stack.owner or not has_drifted(view, stack):
@@ -89,7 +89,7 @@ def _digest_if_drifted(view: View, given: DeployRevision, stack: StackManifest) 
     return row.digest if given.leaves(stack.name) or definition_of(view, row.stack) == definition_of(view, stack) else _CHANGED
 
 
-def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
+def without_unchanged_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:
     """Return an equivalent deploy command without the stacks that are unchanged and unaffected by the commit's other stacks.
     Only the ordinary commits of a source are reduced.
     """
@@ -97,7 +97,7 @@ def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevis
         return given
     # The fields that differ between commits don't matter to a stack for which nothing is written.
     environment = replace(given.environment, external_volumes=()) if given.environment is not None else None
-    common = DeployRevision(label="", source=given.source, stacks=(), principal=given.principal, environment=environment)
+    common = DeployCommit(label="", source=given.source, stacks=(), principal=given.principal, environment=environment)
     keys = {one.stack: one for one in given.ignored_keys}
     calls = {stack.name: (stack, keys.get(stack.name), common) for stack in given.stacks}
     digests = draft.memoized(_digest_if_unchanged, calls, given.source)
@@ -120,7 +120,7 @@ def _object_names(view: View, stacks: Iterable[StackManifest]) -> set[tuple[Exte
     }
 
 
-def _digest_if_unchanged(view: View, stack: StackManifest, keys: StackKeys | None, common: DeployRevision) -> ManifestDigest:
+def _digest_if_unchanged(view: View, stack: StackManifest, keys: StackKeys | None, common: DeployCommit) -> ManifestDigest:
     """Return the digest of a stack's stored definition if deploying the stack alone would be accepted and write nothing.
     Otherwise return "".
     """

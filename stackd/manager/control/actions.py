@@ -20,10 +20,10 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.engine.admit.inputs import (
-    DeployRevision,
     ForceUpdate,
     Input,
     PauseService,
+    RestoreStacks,
     RollbackService,
     ScaleService,
     SetStopped,
@@ -122,7 +122,7 @@ class ActionHandlers:
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
         return _Planned(plan, partial(writer.execute, *commands))
 
-    def _plan_rollback(self, preview: RollbackPreview, command: DeployRevision, caller: Caller) -> _Planned:
+    def _plan_rollback(self, preview: RollbackPreview, command: RestoreStacks, caller: Caller) -> _Planned:
         target, lines = preview.target, tuple(_rollback_lines(preview))
         precondition = Precondition.of(self._writer.view, Subject(source=command.source, stacks=target.stacks))
         plan = CommandPlan(lines=lines, digest=effect_digest(target.id, preview.latest, lines))

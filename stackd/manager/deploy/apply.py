@@ -17,7 +17,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.commands.previews import preview_id_of
-from stackd.engine.admit.inputs import Applied, DeployRevision, ForceUpdate
+from stackd.engine.admit.inputs import Applied, ApplyStacks, ForceUpdate
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
@@ -157,11 +157,10 @@ class DeployHandlers:
             self._view, stacks, prepare(zip(self._files.decrypt(stacks, KeyUser.of(caller)), owners, strict=True), self._sealer)
         )
 
-    def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> DeployRevision:
+    def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> ApplyStacks:
         label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
-        return DeployRevision(
+        return ApplyStacks(
             label=label,
-            source="",
             stacks=prepared.manifests,
             principal=caller.principal,
             role=caller.role,

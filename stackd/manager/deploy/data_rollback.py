@@ -16,7 +16,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.engine.admit.commands.data_rollback import MIGRATION_RUNS, data_users
-from stackd.engine.admit.inputs import CancelDataRollback, DeployRevision, ReportDataRollback, SkipCheckpoint, StartDataRollback
+from stackd.engine.admit.inputs import CancelDataRollback, ReportDataRollback, RestoreStacks, SkipCheckpoint, StartDataRollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down
 from stackd.engine.state.data_history import data_history
@@ -175,7 +175,7 @@ class DataRollbackRunner:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-def _deployment_of(view: View, rollback: DataRollback) -> DeployRevision:
+def _deployment_of(view: View, rollback: DataRollback) -> RestoreStacks:
     if rollback.release:
         stack, _, number = rollback.release.rpartition("/")
         return plan_stack_rollback(view, releases.RollbackStackRequest(stack=stack, to=number)).command

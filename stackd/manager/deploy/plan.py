@@ -13,7 +13,7 @@ from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView
 from stackd.base.ids import ServiceId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
+from stackd.engine.admit.inputs import AnyDeployment, Rejected, StageContent
 from stackd.engine.failure_forecast import working_tasks
 from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.health import service_health
@@ -84,7 +84,7 @@ def make_plan(
     before: View,
     copy: Store,
     prepared: PreparedStacks,
-    command: DeployRevision,
+    command: AnyDeployment,
     abandoned: Callable[[], bool] = lambda: False,
     asked: PlanOptions = ALL,
 ) -> PlanView:

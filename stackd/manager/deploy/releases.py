@@ -12,7 +12,7 @@ from stackd.api.control.revisions import MIN_PREFIX_LENGTH, RollbackPreview, Rol
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.outcome.holds import hold_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.release_history import definition_of, releases_of, restorable_manifest, rollback_targets
@@ -29,7 +29,7 @@ class StackRollback(NamedTuple):
 
     history: list[Release]
     target: Release
-    command: DeployRevision
+    command: RestoreStacks
 
 
 class ReleaseHandlers:
@@ -96,7 +96,7 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
     return StackRollback(history, target, _command(view, history[-1], target))
 
 
-def _command(view: View, last: Release, target: Release) -> DeployRevision:
+def _command(view: View, last: Release, target: Release) -> RestoreStacks:
     """Build the command that gives a stack the release `target`. A return to what its source has is no rollback but a retry:
     its jobs run, and it is reverted if it fails.
     """
@@ -112,7 +112,7 @@ def _command(view: View, last: Release, target: Release) -> DeployRevision:
     label = latest.label if latest is not None else target.label
     if not back_from and hold and source and source.hold and source.hold.commit == hold.commit:
         label = hold.commit  # the source is no longer held at an earlier commit
-    return DeployRevision(
+    return RestoreStacks(
         label=label,
         source=manifest.owner.source,
         stacks=(manifest,),

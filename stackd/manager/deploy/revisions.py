@@ -25,7 +25,7 @@ from stackd.api.control.revisions import (
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import (
     can_restore,
@@ -117,7 +117,7 @@ class RevisionHandlers:
         )
 
     def try_out(
-        self, command: DeployRevision, with_data: Collection[str]
+        self, command: RestoreStacks, with_data: Collection[str]
     ) -> tuple[tuple[RevisionChangeView, ...], tuple[str, ...]]:
         """Run a rollback on a copy of the state, and return its changes and warnings. Raises its refusals."""
         view = self._view
@@ -137,7 +137,7 @@ class RevisionHandlers:
         await self.fetch_contents(rollback.manifests.values())
         return await self.submit(rollback_command(self._view, rollback), revision_view(self._view, rollback.target), caller)
 
-    async def submit(self, command: DeployRevision, target: RevisionView, caller: Caller) -> RollbackRevisionResponse:
+    async def submit(self, command: RestoreStacks, target: RevisionView, caller: Caller) -> RollbackRevisionResponse:
         """Carry out the rollback to `target` with the caller's rights, and return what a client has to wait for."""
         view = self._view
         kept = {view.full_service_name(stack.name, one.name): one for stack in command.stacks for one in stack.services}
@@ -218,9 +218,9 @@ def _latest_id(view: View, source: str) -> str:
     return latest.id if latest is not None else ""
 
 
-def rollback_command(view: View, rollback: Rollback) -> DeployRevision:
+def rollback_command(view: View, rollback: Rollback) -> RestoreStacks:
     target, left = rollback.target, _current_commit(view, rollback.target.source)
-    return DeployRevision(
+    return RestoreStacks(
         label=target.label,
         source=target.source,
         stacks=tuple(rollback.manifests.values()),
@@ -264,7 +264,7 @@ def _target_warnings(view: View, target: Revision) -> Iterator[str]:
         yield f"release {one.number} of {one.stack} {'was rolled back' if one.has_worked else 'has never worked'}"
 
 
-def _rollback_warnings(view: View, after: View, command: DeployRevision, with_data: Collection[str]) -> Iterator[str]:
+def _rollback_warnings(view: View, after: View, command: RestoreStacks, with_data: Collection[str]) -> Iterator[str]:
     """Yield warnings about volumes that a rollback would leave unused, and jobs whose effects it doesn't undo."""
     stored = PreparedStacks(manifests=command.stacks, specs=(), blobs=())
     yield from (one.description for one in orphaned_volumes(view, stored, command.prune))

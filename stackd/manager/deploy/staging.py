@@ -16,7 +16,7 @@ import msgspec
 from stackd.base.errors import Refused
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, Reply, StageContent
+from stackd.engine.admit.inputs import AnyDeployment, Input, Rejected, Reply, StageContent
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
@@ -222,7 +222,7 @@ def history_inputs(stacks: Iterable[StackManifest], view: View) -> list[StageCon
 
 
 async def deploy(
-    writer: Submitter, prepared: PreparedStacks, command: DeployRevision, changed: Iterable[StackManifest] | None = None
+    writer: Submitter, prepared: PreparedStacks, command: AnyDeployment, changed: Iterable[StackManifest] | None = None
 ) -> Reply:
     """Store the task specs, configs and secrets that the cluster lacks, then submit the deploy `command` and return its reply.
     A small stack needs only one Raft log entry. Errors of `writer` propagate.
@@ -238,7 +238,7 @@ async def deploy(
 
 
 async def _deploy_once(
-    writer: Submitter, prepared: PreparedStacks, command: DeployRevision, new: Iterable[StackManifest]
+    writer: Submitter, prepared: PreparedStacks, command: AnyDeployment, new: Iterable[StackManifest]
 ) -> Reply:
     pieces = list(staging_inputs(prepared, writer.view))
     along = pieces[-1:] if pieces and len(encode(pieces[-1])) + encoded_size(command, STAGE_BYTES) <= STAGE_BYTES else []

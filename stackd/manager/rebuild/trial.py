@@ -17,7 +17,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import Duration
 from stackd.engine.admit import inputs
-from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, DeployRevision, Input
+from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, DeployCommit, Input
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
@@ -139,7 +139,7 @@ class RebuildTrial:
         )
         if refusal is not None:
             accepted(refusal)
-        command = DeployRevision(
+        command = DeployCommit(
             label=snapshot.label,
             source=name,
             stacks=prepared.manifests,
@@ -157,7 +157,7 @@ class RebuildTrial:
         self._check_size(command)
         accepted(self._forecast().run((command,), self._abandoned).replies[0])
 
-    def _check_size(self, command: DeployRevision) -> None:
+    def _check_size(self, command: DeployCommit) -> None:
         """Raise Refused if a repository that has grown commit by commit doesn't fit into one log entry."""
         size = len(pack(encode(step(self._store.view, (command,), self._live.now, Random(0)).transaction)))
         if size > MAX_ENTRY_BYTES:

@@ -11,7 +11,7 @@ from random import Random
 from typing import NamedTuple
 
 from stackd.engine.admit.commit_effects import changed_stacks
-from stackd.engine.admit.inputs import DeployRevision, StageContent
+from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.manifest import StackManifest
@@ -34,7 +34,7 @@ class DeployablePart(NamedTuple):
 
 
 def deployable_part(
-    view: Tables, whole: DeployRevision, prepared: PreparedStacks, gates: Gates
+    view: Tables, whole: DeployCommit, prepared: PreparedStacks, gates: Gates
 ) -> tuple[DeployablePart | None, Verdict]:
     """Return the part of the commit `whole` that may be deployed now, if any, and what the rest waits for.
     A stack waits if deploying it would change it, whether or not its file has changed.

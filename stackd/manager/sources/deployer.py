@@ -16,7 +16,7 @@ from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.commands.holds import without_hold_of
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.admit.inputs import DeployRevision, Rejected, Reply, ReportSource, StageContent, Violation
+from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply, ReportSource, StageContent, Violation
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.outcome.holds import is_rejected
 from stackd.engine.state.definitions import as_running
@@ -87,10 +87,10 @@ class Deployment(NamedTuple):
     """
 
     prepared: PreparedStacks
-    command: DeployRevision
+    command: DeployCommit
     waits: tuple[Wait, ...]
     changed: tuple[StackManifest, ...]
-    whole: DeployRevision
+    whole: DeployCommit
     cluster: ClusterDraft | None = None
 
 
@@ -220,7 +220,7 @@ class SourceDeployer:
             return waits
         return () if await self._is_refused(drafted.prepared, drafted.command) else waits
 
-    async def _is_refused(self, prepared: PreparedStacks, command: DeployRevision) -> bool:
+    async def _is_refused(self, prepared: PreparedStacks, command: DeployCommit) -> bool:
         return bool(await self._off_loop(refused_stacks, self._writer.store.fork(), prepared, command))
 
     async def draft(
@@ -245,7 +245,7 @@ class SourceDeployer:
             return DeployResult(refusal)
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
         view, prepared = self._writer.view, drafts.completed_with(changed)
-        whole = DeployRevision(
+        whole = DeployCommit(
             label=snapshot.label,
             source=source,
             stacks=prepared.manifests,
@@ -339,7 +339,7 @@ class SourceDeployer:
         for violation in reversed(await self._violations(source, snapshot, drafts)):
             problems[violation.stack] = violation_problem(violation, snapshot)
         prepared = drafts.completed_with(self._tags.pin_known(drafts.changed))
-        command = DeployRevision(
+        command = DeployCommit(
             label=snapshot.label,
             source=source,
             stacks=tuple(one for one in prepared.manifests if one.name not in problems),

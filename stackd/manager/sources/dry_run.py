@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
-from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Input, PutSource, Rejected, StageContent, SuspendSource
+from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Input, PutSource, Rejected, StageContent, SuspendSource
 from stackd.engine.forecast import forecast, is_admitted
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM
@@ -37,7 +37,7 @@ def approved_copy(store: Store, source: str, commit: str) -> Store:
     return copy
 
 
-def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployRevision) -> dict[str, Rejected]:
+def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployCommit) -> dict[str, Rejected]:
     """Return the refusal of each stack in `command` that can't be deployed along with the others. `copy` may change.
 
     A stack may need the network of a later one, so refused stacks are tried again as long as others succeed.

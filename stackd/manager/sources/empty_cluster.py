@@ -113,7 +113,7 @@ class EmptyCluster:
         )
         prepared = prepare(((one, Owner(source=_SOURCE, file=loaded[one.name].file)) for one in specs), self._key)
         keys = apply_compose_keys(store.view, specs, prepared)  # `LoadedStack.unsupported_keys` lists what this refuses
-        command = inputs.DeployRevision(
+        command = inputs.DeployCommit(
             label=_COMMIT,
             source=_SOURCE,
             stacks=keys.prepared.manifests,

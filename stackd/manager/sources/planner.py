@@ -24,7 +24,7 @@ from stackd.base.waiting import APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.holds import without_held_stacks, without_hold_of
 from stackd.engine.admit.commands.sources import HELD, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
-from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Rejected, StageContent
+from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.forecast import forecast
@@ -119,7 +119,7 @@ class SourcePlanner:
 
     async def plan_deployment(
         self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None, is_sync: bool = False
-    ) -> tuple[PlanView, DeployRevision | None]:
+    ) -> tuple[PlanView, DeployCommit | None]:
         """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed. A new commit
         is planned as a poll deploys it, unless it `is_sync`, which also undoes all manual changes.
         """
@@ -247,7 +247,7 @@ class SourcePlanner:
 
     async def _plan(
         self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_checkout: bool
-    ) -> tuple[PlanView, DeployRevision | None]:
+    ) -> tuple[PlanView, DeployCommit | None]:
         """Simulate the deployment of a commit. For a viewer's checkout, only the image tags that are already deployed are
         looked up in registries.
         """
@@ -346,7 +346,7 @@ def _source_warnings(
         yield WarningView(message="signatures are not checked for a merge that doesn't exist yet", hint="sign the merge commit")
 
 
-def _hold_warnings(view: View, source: Source, commit: DeployRevision) -> Iterator[WarningView]:
+def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator[WarningView]:
     """Yield a warning for each stack whose change a plan lacks because it was rolled back."""
     held = without_held_stacks(view, commit).held
     for hold in holds_of(view, without_hold_of(source, commit.label)):

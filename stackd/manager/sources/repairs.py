@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import RepairStacks
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.definitions import as_running, has_drifted
 from stackd.engine.state.release_history import has_failed_release
@@ -15,9 +15,8 @@ from stackd.manager.sources.approvals import deployed_manifests
 
 def repair_command(
     view: View, source: str, stacks: Container[str] | None = None, *, commit_waits: bool = False
-) -> DeployRevision | None:
+) -> RepairStacks | None:
     """Return the command that restores the deployed definitions of `stacks` (None: all), or None if none was changed by hand.
-    They count as `left`, so no job runs and no release is retried.
 
     A failed release is not restored while a newer commit waits. `commit_waits` says so before the source's status does.
     """
@@ -26,11 +25,10 @@ def repair_command(
     drifted = [one for one in deployed if has_drifted(view, one) and not keeps_drift(view, one.name)]
     if not drifted or (latest := latest_revision(view, source)) is None:
         return None
-    return DeployRevision(
+    return RepairStacks(
         label=latest.label,
         source=source,
         stacks=tuple(as_running(view, one) for one in drifted),
         principal=Principal(kind=PrincipalKind.SOURCE, name=source),
-        left=tuple(one.name for one in drifted),
-        repairs=latest.id,
+        revision=latest.id,
     )

@@ -16,6 +16,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import MILLISECOND, SECOND, Instant
 from stackd.engine.admit.inputs import (
+    ApplyStacks,
+    DeployCommit,
     DeployRevision,
     FullPass,
     Input,
@@ -25,6 +27,7 @@ from stackd.engine.admit.inputs import (
     Reply,
     ReportNode,
     ReportTasks,
+    RestoreStacks,
     StageContent,
     UpdateNode,
     Wake,
@@ -339,7 +342,10 @@ class ToyCluster:
             **(objects or {}),
         )
         label = fields.pop("label", f"commit-{self.entries}")
-        return DeployRevision(label=label, source=source, stacks=(manifest,), principal=principal, **fields)
+        intent = DeployCommit if principal.kind is PrincipalKind.SOURCE else ApplyStacks
+        if "back_from" in fields:
+            intent = RestoreStacks
+        return intent(label=label, source=source, stacks=(manifest,), principal=principal, **fields)
 
     def run(self, spec: TaskSpec | None = None, wanted: ServiceSettings | None = None, **fields: Any) -> None:
         """Deploy the service `shop_web`."""

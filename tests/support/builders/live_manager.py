@@ -21,7 +21,7 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import DeployRevision, Input, RegisterNode, Reply, ReportTasks
+from stackd.engine.admit.inputs import DeployCommit, Input, RegisterNode, Reply, ReportTasks
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Service, Task
@@ -297,7 +297,7 @@ class LiveManager:
     async def deploy_from_source(self, *stacks: StackSpec, prune: tuple[str, ...] = (), source: str = "main") -> Reply:
         """Deploy stacks on behalf of a GitOps source (a git repository or directory), which then owns them."""
         content = prepare([(stack, Owner(source=source, file=f"{stack.name}.yaml")) for stack in stacks], self.key)
-        command = DeployRevision(
+        command = DeployCommit(
             label=f"commit of {stacks[0].name}" if stacks else "empty",
             source=source,
             stacks=content.manifests,

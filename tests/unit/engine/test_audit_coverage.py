@@ -10,6 +10,7 @@ import pytest
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import RetryServices, SetStopped
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -126,7 +127,16 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.RemoveStack, {"name": "shop"}
     page = ServiceManifest(name="page", spec=spec_digest(spec), settings=settings())
     blog = StackManifest(name="blog", owner=Owner(source="", file="blog.yaml"), services=(page,))
-    yield inputs.DeployRevision, {"label": "one", "source": "", "stacks": (blog,)}
+    yield inputs.ApplyStacks, {"label": "one", "stacks": (blog,)}
+    empty = StackManifest(name="blog", owner=blog.owner, services=())
+    yield inputs.DeployCommit, {"label": "two", "source": "", "stacks": (empty,)}
+    cluster.settle()
+    yield inputs.RestoreStacks, {"label": "one", "source": "", "stacks": (blog,), "back_from": "two"}
+    yield inputs.RemoveService, {"name": "blog_page"}
+    yield (
+        inputs.RepairStacks,
+        {"label": "one", "source": "", "stacks": (blog,), "revision": latest_revision(cluster.view, "").id},
+    )
 
 
 def _restore_commands(cluster: ToyCluster, node: NodeId) -> Iterator[Command]:

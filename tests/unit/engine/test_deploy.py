@@ -9,7 +9,8 @@ from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import (
     Applied,
-    DeployRevision,
+    ApplyStacks,
+    DeployCommit,
     ForceUpdate,
     PutSource,
     Rejected,
@@ -125,7 +126,7 @@ def test_deployment_of_several_stacks_is_atomic() -> None:
         return StackManifest(name=name, owner=Owner(source="infra"), services=(service,))
 
     stacks = (stack("one", spec_digest(good)), stack("two", SpecDigest("0" * 32)))
-    reply = cluster.submit(DeployRevision(label="c1", source="infra", stacks=stacks, principal=SOURCE))
+    reply = cluster.submit(DeployCommit(label="c1", source="infra", stacks=stacks, principal=SOURCE))
     rejected(reply, "deploy.content.missing")
     assert cluster.entries == before
     assert len(cluster.view.stacks) == 0
@@ -170,7 +171,7 @@ def test_manually_deploying_over_a_stack_synced_from_git_requires_the_adopt_flag
 def test_deployment_with_duplicate_stack_names_is_rejected() -> None:
     cluster = ToyCluster()
     stack = StackManifest(name="shop", owner=Owner(), services=())
-    reply = cluster.submit(DeployRevision(label="x", source="", stacks=(stack, stack), principal=TEST_USER))
+    reply = cluster.submit(ApplyStacks(label="x", stacks=(stack, stack), principal=TEST_USER))
     rejected(reply, "deploy.stack.duplicate")
 
 
@@ -220,7 +221,7 @@ def test_prune_removes_only_stacks_owned_by_the_syncing_git_source() -> None:
     cluster.deploy(WEB, stack="mine", source="infra", principal=SOURCE)
     cluster.deploy(WEB, stack="hand")
     prune = ("mine", "hand")
-    cluster.submit(DeployRevision(label="c2", source="infra", stacks=(), principal=SOURCE, prune=prune))
+    cluster.submit(DeployCommit(label="c2", source="infra", stacks=(), principal=SOURCE, prune=prune))
     assert "mine" not in cluster.view.stacks
     assert "hand" in cluster.view.stacks
     cluster.until(lambda: len(cluster.view.services) == 1)

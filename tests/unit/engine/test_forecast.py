@@ -9,7 +9,7 @@ import pytest
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration
 from stackd.engine import forecast as module
-from stackd.engine.admit.inputs import Applied, DeployRevision, Input, RemoveService, ScaleService, StageContent
+from stackd.engine.admit.inputs import Applied, ApplyStacks, Input, RemoveService, ScaleService, StageContent
 from stackd.engine.forecast import RUNNING, Forecast, TaskTimings, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -55,7 +55,7 @@ def deployment(spec: TaskSpec, wanted: ServiceSettings) -> tuple[Input, Input]:
     manifest = ServiceManifest(name="web", spec=spec_digest(spec), settings=wanted)
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=(manifest,))
     stage = StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
-    return stage, DeployRevision(label="next", source="", stacks=(stack,), principal=TEST_USER)
+    return stage, ApplyStacks(label="next", stacks=(stack,), principal=TEST_USER)
 
 
 def update(cluster: ToyCluster, spec: TaskSpec | None = None) -> Forecast:
@@ -189,7 +189,7 @@ def test_plan_simulation_completes_job_runs_and_then_starts_the_dependent_servic
     job = ServiceManifest(name="job", spec=web.spec, settings=jobs)
     late = ServiceManifest(name="late", spec=web.spec, settings=settings(1, depends_on=(after_job,)))
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=(web, job, late))
-    result = run_forecast(cluster, DeployRevision(label="x", source="", stacks=(stack,), principal=TEST_USER))
+    result = run_forecast(cluster, ApplyStacks(label="x", stacks=(stack,), principal=TEST_USER))
     assert result.complete
     assert all(service_health(result.view, service).converged for service in result.view.services.values())
     begun = [event for event in result.moments if event.action == RUNNING]

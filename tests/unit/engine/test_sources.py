@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.admit.commands.deploy import deploy_revision
-from stackd.engine.admit.inputs import Applied, DeployRevision, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
+from stackd.engine.admit.commands.deploy import apply_stacks
+from stackd.engine.admit.inputs import Applied, ApplyStacks, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -100,5 +100,5 @@ def test_deploy_marks_only_changed_services_for_reconciliation() -> None:
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=services)
     with drafting(cluster.view, cluster.now, random.Random(1)) as draft:
         dirty = Dirty()
-        deploy_revision(draft, dirty, DeployRevision(label="next", source="", stacks=(stack,), principal=TEST_USER))
+        apply_stacks(draft, dirty, ApplyStacks(label="next", stacks=(stack,), principal=TEST_USER))
         assert [draft.services[service].name for service in dirty.services] == ["shop_web"]

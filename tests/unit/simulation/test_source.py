@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 
-from stackd.engine.admit.inputs import DeployRevision, RemoveStack
+from stackd.engine.admit.inputs import DeployCommit, RemoveStack
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
 from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run
 from stackd.simulation.source import NAME, SimulatedSource
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name=NAME)
-PRUNE = DeployRevision(label="later", source=NAME, stacks=(), principal=SOURCE, prune=("infra",))
+PRUNE = DeployCommit(label="later", source=NAME, stacks=(), principal=SOURCE, prune=("infra",))
 BY_HAND = RemoveStack(name="infra", principal=SYSTEM, override=True)
 
 
-async def findings_after(command: DeployRevision | RemoveStack) -> list[str]:
+async def findings_after(command: DeployCommit | RemoveStack) -> list[str]:
     """Deploy one stack from the source, submit `command` directly, and return the violations."""
     async with SimulatedCluster(1, nodes=1).running() as cluster:
         source = SimulatedSource(cluster)

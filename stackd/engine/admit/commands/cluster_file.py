@@ -20,7 +20,7 @@ from stackd.engine.admit.inputs import (
     Applied,
     BindNode,
     ClusterChanges,
-    DeployRevision,
+    DeployCommit,
     Input,
     ReportAgreement,
     UndoDrift,
@@ -48,7 +48,7 @@ RECOVERY_KEYS_KEPT = 8
 
 
 def configure_cluster(
-    draft: Draft, dirty: Dirty, given: DeployRevision, changes: ClusterChanges, apply: Callable[[Input], object]
+    draft: Draft, dirty: Dirty, given: DeployCommit, changes: ClusterChanges, apply: Callable[[Input], object]
 ) -> None:
     """Apply a commit's cluster file. `apply` admits one command with the rights of an admin."""
     source = managing_source(draft)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.commands.deploy import deploy_revision
+from stackd.engine.admit.commands.deploy import restore_stacks
 from stackd.engine.admit.commands.runs import end_run
-from stackd.engine.admit.inputs import Applied, CancelDataRollback, DeployRevision, ReportDataRollback, StartDataRollback
+from stackd.engine.admit.inputs import Applied, CancelDataRollback, ReportDataRollback, RestoreStacks, StartDataRollback
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.orchestrate.deployed_jobs import stop_job
 from stackd.engine.slots.data_waits import running_migration
@@ -49,11 +49,11 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
     return Applied(changed=True, version=draft.next_version)
 
 
-def deploy_without_tasks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
+def deploy_without_tasks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
     """Deploy the revision of a rollback with data, and stop the data's users in the same decision."""
     rollback = _rollback_to_deploy(draft, given.data_rollback)
     _mark_undone(draft, rollback, given)
-    applied = deploy_revision(draft, dirty, given)
+    applied = restore_stacks(draft, dirty, given)
     _stop_data_users(draft, dirty, rollback)
     return applied
 
@@ -81,7 +81,7 @@ def _is_overtaken(view: View, rollback: DataRollback) -> bool:
     return any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer)
 
 
-def _mark_undone(draft: Draft, rollback: DataRollback, given: DeployRevision) -> None:
+def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> None:
     """Record which releases and revisions lose their migrations, so that no later rollback relies on those."""
     target = target_of(draft, rollback)
     assert target is not None

@@ -8,6 +8,7 @@ Deploying an unchanged stack writes nothing.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Set
 
 import msgspec
 
@@ -21,7 +22,14 @@ from stackd.engine.admit.commands.services import existing_spec
 from stackd.engine.admit.commands.sources import check_source_may_deploy, record_approval
 from stackd.engine.admit.commands.stack_objects import check_externals
 from stackd.engine.admit.commands.volumes import record_volume_locations
-from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
+from stackd.engine.admit.inputs import (
+    Applied,
+    ApplyStacks,
+    DeployCommit,
+    DeployRevision,
+    RestoreStacks,
+    StageContent,
+)
 from stackd.engine.admit.policy.dependency_checks import check_dependencies
 from stackd.engine.admit.policy.environments import check_environment
 from stackd.engine.admit.policy.isolation import checked_isolation
@@ -36,7 +44,6 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision
 from stackd.engine.state.releases import RELEASES_LEVEL
-from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
 
@@ -64,22 +71,37 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
     return Applied(changed=changed)
 
 
-def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
-    """Create, update and remove stacks so that they match the stack definitions in a deployment command, and add the deployment
-    to the history.
-    """
+def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
+    """Deploy a user's files, unless the cluster has changed since their plan."""
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
+    if given.alone:
+        _check_new(draft, given)
+    return _deploy(draft, dirty, given, freed=set())
+
+
+def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
+    """Deploy a commit that has passed its source's gates, and end the holds that it makes obsolete."""
     if draft.level < RELEASES_LEVEL and (held := _rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_source_may_deploy(draft, given)
-    if given.alone:
-        _check_new(draft, given)
+    freed = update_holds(draft, given)
+    applied = _deploy(draft, dirty, given, freed)
+    record_approval(draft, given)
+    return applied
+
+
+def restore_stacks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
+    """Deploy earlier definitions, and keep their source from undoing that."""
+    freed = update_holds(draft, given)
+    return _deploy(draft, dirty, given, freed)
+
+
+def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) -> Applied:
+    """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
     check_previews(draft, given)
     check_environment(draft, given)
-    freed = update_holds(draft, given)
     deployment = write_stacks(draft, dirty, given)
-    record_approval(draft, given)
     if not deployment.touched and (present := existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
@@ -100,7 +122,8 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
             deployment.put_stack(stack)
         deployment.rights.check()
         check_preview_hosts(draft, given)
-        record_volume_locations(draft, given.homes)
+        if isinstance(given, ApplyStacks):
+            record_volume_locations(draft, given.homes)
         for name in given.prune:
             deployment.prune_stack(name)
     begin_handovers(draft, deployment.removed)
@@ -109,12 +132,10 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
     return deployment
 
 
-def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
+def _rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
     """Return the record of a git source's latest deployment if it was rolled back and the automatic sync is trying the same
     commit again. Only a user may retry that commit. From `RELEASES_LEVEL`, only the stack is held.
     """
-    if given.principal.kind is not PrincipalKind.SOURCE:
-        return None
     latest = latest_revision(view, given.source)
     if latest is None or latest.label != given.label or not set(latest.left) <= set(given.left):
         return None  # a stack that had to wait is still owed its change

@@ -17,14 +17,12 @@ from stackd.engine.admit.commands.promotion import inherited_problem
 from stackd.engine.admit.commands.releases import forget_unrelated_releases
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
-from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
 from stackd.engine.admit.commands.stack_objects import StackObjects, check_networks, with_contents
 from stackd.engine.admit.commands.update_order import may_wait, would_interrupt_job
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import ApplyStacks, DeployRevision, RepairStacks, RestoreStacks
 from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.outcome.phases import FETCH
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.state.definitions import is_same_version
@@ -63,7 +61,7 @@ class DeploymentWriter:
         self._draft = draft
         self._dirty = dirty
         self._given = given
-        self.revision_id = given.repairs or RevisionId(draft.new_id())
+        self.revision_id = given.revision if isinstance(given, RepairStacks) else RevisionId(draft.new_id())
         self.rights = HostAccessChecker(draft, given.principal, given.role)
         self.services: list[ServiceId] = []
         self.written: list[Service] = []
@@ -77,7 +75,8 @@ class DeploymentWriter:
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
         self._keys = {one.stack: one for one in given.ignored_keys}
-        self._histories = release_histories(draft, given.stack_names if given.back_from else ())
+        self._histories = release_histories(draft, given.stack_names if given.is_rollback else ())
+        self._restores_data = isinstance(given, RestoreStacks) and bool(given.data_rollback)
         self._skips_jobs = False
         """True while a stack is rolled back, unless its data no longer has the migrations of the target."""
         self._has_run_before = False
@@ -104,9 +103,9 @@ class DeploymentWriter:
         self._protect_jobs(manifest.name)
         if (history := self._histories.get(manifest.name)) is not None:
             same = releases_with(draft, history, manifest)
-            self._skips_jobs = bool(self._given.data_rollback) or not lacks_migrations(history, same)
+            self._skips_jobs = self._restores_data or not lacks_migrations(history, same)
             self._has_run_before = self._skips_jobs and any(one.has_worked for one in same)
-        self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or bool(self._given.data_rollback))
+        self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         is_deferred = self._given.leaves(manifest.name)
@@ -154,7 +153,8 @@ class DeploymentWriter:
         name.
         """
         scoped = f"{stack}_{key}"
-        is_standalone = key == stack and (self._given.alone or (stack in present and scoped not in present))
+        is_created_alone = isinstance(self._given, ApplyStacks) and self._given.alone
+        is_standalone = key == stack and (is_created_alone or (stack in present and scoped not in present))
         return stack if is_standalone else scoped
 
     def _rerun_jobs(self, manifest: StackManifest) -> None:
@@ -265,7 +265,7 @@ class DeploymentWriter:
         else:
             unchanged = self._if_unchanged(service, self._keep_force(service, one.spec), one.settings, allowed)
             if unchanged is not None:
-                if self._given.back_from and self._given.principal == SYSTEM and current_rollback(self._draft, service):
+                if self._given.is_rollback and self._given.principal == SYSTEM and current_rollback(self._draft, service):
                     unchanged = without_unproven_target(unchanged)  # a second rollback would restore the reverted release
                 if service == unchanged:
                     return False
@@ -326,7 +326,7 @@ class DeploymentWriter:
         The dependencies are checked later, once the whole deployment has been written.
         """
         draft, spec = self._draft, self._keep_force(service, one.spec)
-        if not self._given.back_from:
+        if not self._given.is_rollback:
             service = msgspec.structs.replace(service, knows_drain_order=True)
         version = NextVersion(
             spec=spec,
@@ -355,7 +355,7 @@ class DeploymentWriter:
             spec,
             one.settings,
             principal=self._given.principal,
-            is_revert=bool(self._given.back_from),
+            is_revert=self._given.is_rollback,
             revision=self.revision_id,
             override=False,
             allowed=allowed,
@@ -428,16 +428,7 @@ class DeploymentWriter:
             principal=given.principal,
             changes=self._changes.kept,
             unlisted=self._changes.unlisted,
-            back_from=given.back_from,
-            approved_by=approver_of(self._draft, given),
-            left=given.left,
-            promotes_stacks=given.promotes_stacks,
-            is_hotfix=bool(given.hotfix_by),
-            held=given.held,
-            drifted=given.drifted,
-            is_partial=given.is_partial,
-            reverts=given.reverts or reverts_on_failure(self._draft, given),
+            reverts=given.reverts,
             problem=inherited_problem(self._draft, given.source),
-            phases=((FETCH, given.fetch_ns),) if given.fetch_ns else (),
             is_preview=any(row.preview is not None for row in rows),
         )

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.commands.releases import record_releases, replaces_failed_release
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
+from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.holds import holds_of
+from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.ownership import source_of
-from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 
 
@@ -24,7 +25,7 @@ def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     Return None for a new git commit, the rollback of a stack and the correction of a failed release, which get their own record
     even if they change nothing.
     """
-    if given.is_partial and given.back_from:
+    if isinstance(given, RestoreStacks) and given.is_partial and given.is_rollback:
         return None
     if given.source:
         latest = latest_revision(view, given.source)
@@ -37,13 +38,33 @@ def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
 
 def record_revision(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], freed: Set[str]) -> None:
     """Store the revision of a deployment that has `written` to some stacks, and `freed` some from their holds."""
+    revision = _with_intent(draft, revision, given)
     revision = replace(revision, manifests=_keep_all_manifests(draft, given))
     changed = {*record_releases(draft, given, revision, written), *(written & set(given.prune)), *freed}
-    if given.principal.kind is not PrincipalKind.SOURCE:
-        changed.update(written if given.source and not given.is_partial else given.stack_names)
-    if (given.back_from or given.is_partial) and (source := draft.sources.get(given.source)) is not None:
+    if not isinstance(given, DeployCommit):
+        changed.update(written if given.source and not revision.is_partial else given.stack_names)
+    if (revision.back_from or revision.is_partial) and (source := draft.sources.get(given.source)) is not None:
         revision = _with_other_stacks(draft, source, revision)
     draft.put(replace(revision, changed=tuple(sorted(changed))))
+
+
+def _with_intent(view: View, revision: Revision, given: DeployRevision) -> Revision:
+    """Add what only a restoration or a commit has."""
+    if isinstance(given, RestoreStacks):
+        return replace(revision, back_from=given.back_from, is_partial=given.is_partial)
+    if not isinstance(given, DeployCommit):
+        return revision
+    return replace(
+        revision,
+        approved_by=approver_of(view, given),
+        left=given.left,
+        promotes_stacks=given.promotes_stacks,
+        is_hotfix=bool(given.hotfix_by),
+        held=given.held,
+        drifted=given.drifted,
+        reverts=given.reverts or reverts_on_failure(view, given),
+        phases=((FETCH, given.fetch_ns),) if given.fetch_ns else (),
+    )
 
 
 def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
@@ -51,7 +72,7 @@ def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDi
     the Raft log entry.
     """
     kept = keep_manifests(draft, given.stacks)
-    if given.all_stacks is None or len(kept) < len(given.stacks):
+    if not isinstance(given, DeployCommit) or given.all_stacks is None or len(kept) < len(given.stacks):
         return kept
     return tuple((given.all_stacks | dict(zip((stack.name for stack in given.stacks), kept, strict=True))).values())
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.commands.releases import differing_stacks
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.holds import holds_of, is_rejected
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
@@ -18,14 +18,14 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import current_release, definition_of, release_histories
 from stackd.engine.state.releases import RELEASES_LEVEL, StackHold
-from stackd.engine.state.values import Hold, PrincipalKind
+from stackd.engine.state.values import Hold
 from stackd.engine.state.view import View
 
 
-def without_held_stacks(view: View, given: DeployRevision) -> DeployRevision:
+def without_held_stacks(view: View, given: DeployCommit) -> DeployCommit:
     """Return a source's commit with what each held stack runs, if anything, in place of its rejected definition or removal."""
     source = view.sources.get(given.source)
-    if source is None or given.principal.kind is not PrincipalKind.SOURCE or given.back_from:
+    if source is None:
         return given
     held = {stack.name for stack in given.stacks if not given.leaves(stack.name) and is_rejected(view, source, stack)}
     held.update(hold.stack for hold in source.held_stacks if not hold.definition and hold.stack in given.prune)
@@ -46,17 +46,19 @@ def without_held_stacks(view: View, given: DeployRevision) -> DeployRevision:
     )
 
 
-def update_holds(draft: Draft, given: DeployRevision) -> set[str]:
+def update_holds(draft: Draft, given: DeployCommit | RestoreStacks) -> set[str]:
     """Begin and end the holds of a deployment's source, before its stacks are written. Return the stacks that are freed."""
     if (source := draft.sources.get(given.source)) is None:
         return set()
-    if given.principal.kind is PrincipalKind.SOURCE and not given.back_from:
+    if isinstance(given, DeployCommit):
         holds = [hold for hold in source.held_stacks if _outlasts(draft, hold, given)]
     else:
         holds = _after_rollback(draft, source, given) if draft.level >= RELEASES_LEVEL else []
     ended = set(source.held_stacks).difference(holds)
-    pause = Hold(commit=given.back_from, at=draft.now, principal=given.principal) if given.back_from else None
-    if given.is_partial:
+    pause = None
+    if isinstance(given, RestoreStacks) and given.back_from:
+        pause = Hold(commit=given.back_from, at=draft.now, principal=given.principal)
+    if isinstance(given, RestoreStacks) and given.is_partial:
         pause = source.hold if source.hold and all(hold.commit != source.hold.commit for hold in ended) else None
     draft.put(replace(source, hold=pause, held_stacks=tuple(holds)))
     return {hold.stack for hold in ended}
@@ -68,7 +70,7 @@ def _outlasts(view: View, hold: StackHold, commit: DeployRevision) -> bool:
     return commit.leaves(hold.stack) or (is_unmentioned and source_of(view, hold.stack) == commit.source)
 
 
-def _after_rollback(view: View, source: Source, given: DeployRevision) -> list[StackHold]:
+def _after_rollback(view: View, source: Source, given: RestoreStacks) -> list[StackHold]:
     """Hold each stack that leaves the definition of its source, and free each that returns to it."""
     holds = {hold.stack: hold for hold in source.held_stacks}
     stacks = differing_stacks(view, given, {hold.stack for hold in holds_of(view, source)})

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from stackd.base.time import DAY, HOUR, Duration, after
 from stackd.engine.admit.commands.deploy import write_stacks
 from stackd.engine.admit.commands.removal import drop_stack
-from stackd.engine.admit.inputs import Applied, DeployRevision, ReportRehearsal, StartRehearsal, StopRehearsal
+from stackd.engine.admit.inputs import Applied, ApplyStacks, ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.admit.refusal import Refusal, stack_of
 from stackd.engine.state.data_identity import Candidacy, DataIdentity
 from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
@@ -90,7 +90,7 @@ def _run_copy(draft: Draft, dirty: Dirty, rehearsal: Rehearsal, manifest: StackM
         copy = as_next_generation(draft, copy, new_lineage(copy, draft.now))
         identity = replace(identity_of(copy), is_scratch=True)
         draft.put(replace(copy, since=draft.now, identity=identity, candidacy=Candidacy.RESTORED))
-    command = DeployRevision(label=f"rehearsal of {rehearsal.stack}", source="", stacks=(manifest,), principal=SYSTEM)
+    command = ApplyStacks(label=f"rehearsal of {rehearsal.stack}", stacks=(manifest,), principal=SYSTEM)
     dirty.mark(write_stacks(draft, dirty, command).services)
     _store(draft, replace(rehearsal, state=RehearsalState.RUNNING, restored_at=rehearsal.restored_at or draft.now))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence, Set
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.stack_objects import objects_of
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.definitions import has_definition
@@ -16,7 +16,6 @@ from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackMan
 from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
 from stackd.engine.state.release_history import as_replaced, definition_of, next_release, release_histories
 from stackd.engine.state.releases import RELEASES_LEVEL, Release
-from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind
 
@@ -56,7 +55,7 @@ def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Seque
     """Return the stacks of a deployment. Of a whole source's rollback, which lists them all, return only those that differ
     from its latest revision, and those in `also`.
     """
-    is_whole = given.source and not given.is_partial and given.principal.kind is not PrincipalKind.SOURCE
+    is_whole = isinstance(given, RestoreStacks) and given.source and not given.is_partial
     if not is_whole or (latest := latest_revision(view, given.source)) is None:
         return given.stacks
     present = {row.stack.name: row.stack for row in filter(None, map(view.manifests.get, latest.manifests))}
@@ -68,7 +67,7 @@ def _is_new(view: View, given: DeployRevision, last: Release, stack: StackManife
     if last.replaced_at or (before := view.manifests.get(last.manifest)) is None:
         return is_written
     if before.stack == stack:
-        return is_written and not last.has_worked and given.principal.kind is not PrincipalKind.SOURCE
+        return is_written and not last.has_worked and not isinstance(given, DeployCommit)
     return is_written or not (_runs(view, before.stack) or definition_of(view, before.stack) == definition_of(view, stack))
 
 

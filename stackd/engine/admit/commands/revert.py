@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.commands.deploy import deploy_revision
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.commands.deploy import restore_stacks
+from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.blame import is_to_blame
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
@@ -39,7 +39,7 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
             continue
         savepoint = draft.savepoint()
         try:
-            deploy_revision(draft, dirty, _revert_deployment(draft, failed))
+            restore_stacks(draft, dirty, _revert_deployment(draft, failed))
         except Refusal as refusal:
             draft.rollback(savepoint)
             _emit_event_once(draft, failed, refusal.reply.message)
@@ -69,14 +69,14 @@ def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
     return {name: history for name, history in histories.items() if history and is_unreplaced(history[-1])}
 
 
-def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
+def _revert_deployment(view: View, failed: Revision) -> RestoreStacks:
     command = _revert_source(view, failed) if failed.source and failed.changed is None else _revert_stacks(view, failed)
     if failed.state is RevisionState.FAILED and not is_to_blame(view, failed, command.stacks):
         raise Refusal("revision.unrelated", "the failure does not come from a change since the last successful revision")
     return command
 
 
-def _revert_stacks(view: View, failed: Revision) -> DeployRevision:
+def _revert_stacks(view: View, failed: Revision) -> RestoreStacks:
     """Build the command that returns each changed stack to its last release that worked, and removes those that a commit has
     added. A source's first stacks stay, so that their failure can be examined.
     """
@@ -115,7 +115,7 @@ def _restored_revision(
     return next((row for row in earlier if set(row.manifests) == digests), None)
 
 
-def _revert_source(view: View, failed: Revision) -> DeployRevision:
+def _revert_source(view: View, failed: Revision) -> RestoreStacks:
     """Build the revert of a commit from below `RELEASES_LEVEL`, which was judged as a whole."""
     if (good := last_good_revision(view, failed.source)) is None:
         raise Refusal("revision.gone", _NO_TARGET)
@@ -125,8 +125,8 @@ def _revert_source(view: View, failed: Revision) -> DeployRevision:
 
 def _command(
     failed: Revision, target: Revision | Release, stacks: tuple[StackManifest, ...], prune: tuple[str, ...]
-) -> DeployRevision:
-    return DeployRevision(
+) -> RestoreStacks:
+    return RestoreStacks(
         label=target.label,
         source=failed.source,
         stacks=stacks,

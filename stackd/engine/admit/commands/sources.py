@@ -24,7 +24,7 @@ from stackd.engine.admit.commands.stack_promotion import approve_stacks, have_pa
 from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
-    DeployRevision,
+    DeployCommit,
     PutSource,
     RemoveSource,
     ReportNotifications,
@@ -45,7 +45,6 @@ from stackd.engine.state.values import (
     Approval,
     ApprovedContent,
     NotificationSettings,
-    PrincipalKind,
     SealedCredentials,
     SkippedCommit,
     SourceKind,
@@ -253,9 +252,9 @@ def deferral_code(source: Source | None, commit: str, content: str = "") -> str:
     return UNAPPROVED if source.needs_approval and not (is_approved or is_known) else ""
 
 
-def record_approval(draft: Draft, given: DeployRevision) -> None:
+def record_approval(draft: Draft, given: DeployCommit) -> None:
     """Remember what a source has just deployed, so that a commit which says the same needs no approval, or a hotfix stays."""
-    source = draft.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    source = draft.sources.get(given.source)
     if source is not None and given.hotfix_by:
         record_hotfix(draft, source, given)
     elif source is not None:
@@ -269,11 +268,11 @@ def check_not_suspended(source: Source | None) -> None:
         raise Refusal("source.suspended", f'source "{source.name}" is suspended', hint)
 
 
-def check_source_may_deploy(view: View, given: DeployRevision) -> None:
+def check_source_may_deploy(view: View, given: DeployCommit) -> None:
     """Raise Refusal if the git source was suspended while it was being polled, or if the commit was reverted or is not
     approved or promoted.
     """
-    source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    source = view.sources.get(given.source)
     check_not_suspended(source)
     if given.hotfix_by:
         return
@@ -288,17 +287,17 @@ def check_source_may_deploy(view: View, given: DeployRevision) -> None:
         raise Refusal(UNPROMOTED, f"deployment of {given.label} waits for source {source.after}")
 
 
-def approver_of(view: View, given: DeployRevision) -> str:
+def approver_of(view: View, given: DeployCommit) -> str:
     """Return the user who approved the deployed commit, or "" if it was not approved."""
-    source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    source = view.sources.get(given.source)
     approval = source.approval if source is not None else None
     of_commit = str(approval.principal) if approval is not None and approval.commit == given.label else ""
     return given.hotfix_by or stack_approvers(view, given) or of_commit
 
 
-def reverts_on_failure(view: View, given: DeployRevision) -> bool:
+def reverts_on_failure(view: View, given: DeployCommit) -> bool:
     """Return True if the deployment's git source is configured to revert failed commits."""
-    source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    source = view.sources.get(given.source)
     return source is not None and source.reverts
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import ApproveSource, DeployRevision
+from stackd.engine.admit.inputs import ApproveSource, DeployCommit
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.candidates import Candidate, candidate_key
 from stackd.engine.state.draft import Draft
@@ -56,7 +56,7 @@ def approve_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
         draft.event("source.approved", source.name, message, stack=name + source.suffix, principal=given.principal)
 
 
-def have_passed(view: View, source: Source, given: DeployRevision) -> bool:
+def have_passed(view: View, source: Source, given: DeployCommit) -> bool:
     """Return False if a stack has failed in the upstream, or got a hotfix, since the source drafted its deployment."""
     if given.promoted is None or (offer := stack_offer(view, source)) is None:
         return True
@@ -69,13 +69,13 @@ def have_passed(view: View, source: Source, given: DeployRevision) -> bool:
     return keeps_hotfixes and obstacles(view, source, offer, rows, view.now).keys().isdisjoint(given.promoted)
 
 
-def stack_approvers(view: View, given: DeployRevision) -> str:
+def stack_approvers(view: View, given: DeployCommit) -> str:
     """Return the users who approved the stacks that a deployment promotes."""
     rows = (view.candidates.get(candidate_key(given.source, name)) for name in given.promoted or ())
     return ", ".join(sorted({str(row.approval.principal) for row in rows if row is not None and row.approval is not None}))
 
 
-def record_hotfix(draft: Draft, source: Source, given: DeployRevision) -> None:
+def record_hotfix(draft: Draft, source: Source, given: DeployCommit) -> None:
     """Take the stacks of a hotfix out of promotion, which would undo it."""
     for name in (one.removesuffix(source.suffix) for one in given.stack_names if not given.leaves(one)):
         row = draft.candidates.get(candidate_key(source.name, name)) or Candidate(source=source.name, stack=name)

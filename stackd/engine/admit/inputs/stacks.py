@@ -26,78 +26,129 @@ class StageContent(Record):
     stacks: tuple[StackManifest, ...] = ()
 
 
-class DeployRevision(Record):
-    """Command to deploy one version of a set of stacks (a revision), such as a git commit, atomically.
+class DeployRevision(Record, kw_only=True):
+    """The base of the commands that write a set of stacks atomically. Each subclass is one intent.
 
-    - `prune`: stacks to remove because the git repository or directory no longer has them.
-    - `adopt`: allow taking over stacks that were deployed from another source or manually.
+    - `label`: the commit, or a digest of the files.
     - `principal`, `role`: the caller, and the role in the caller's certificate.
-    - `base_version`: identifies the cluster state that `stackd plan` saw, or 0 for any state.
+    - `prune`: the stacks to remove.
+    - `adopt`: allow taking over stacks that were deployed from another source or manually.
     - `places`: the known file and line of each stack file key.
-    - `back_from`: for a revert to an earlier revision, the commit being reverted. Syncing then pauses until there is a
-      different commit.
-    - `left`: stacks that changed in the source but are not deployed yet.
-    - `reverts`: on failure, revert to the last converged revision. The source's settings can also enable this.
-    - `alone`: each stack is new and has one standalone service with the stack's name.
-    - `homes`: the nodes that already have the services' volume data.
+    - `reverts`: revert the stacks if they fail. The source's settings can also enable this.
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     - `environment`: None leaves the stacks in their environments, and previews as they are.
-    - `data_rollback`: the ID of the rollback with data that this deployment is a part of.
-    - `fetch_ns`: the time that fetching and reading its commit took.
-    - `held`: stacks that stay as they are, because the source still has the definition that was rolled back.
-    - `is_partial`: a rollback or retry of single stacks, which doesn't pause their source.
-    - `all_stacks`: set by admission if it leaves unchanged stacks out of `stacks`. It has all names in their order, with the
-      manifest digests of those left out and "" for the others.
     """
 
     label: str
     source: str
     stacks: tuple[StackManifest, ...]
     principal: Principal
+    role: UserRole = UserRole.ADMIN
     prune: tuple[str, ...] = ()
     adopt: bool = False
     author: str = ""
     subject: str = ""
-    base_version: int = 0
-    role: UserRole = UserRole.ADMIN
     places: tuple[KeyPosition, ...] = ()
-    back_from: Annotated[str, since(2)] = ""
-    left: Annotated[tuple[str, ...], since(4)] = ()
     reverts: Annotated[bool, since(4)] = False
-    alone: Annotated[bool, since(4)] = False
-    homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
     ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
     environment: Annotated[DeployEnvironment | None, since(6)] = None
-    all_stacks: dict[str, ManifestDigest] | None = None
-    cluster: Annotated[ClusterChanges | None, since(7)] = None
-    data_rollback: Annotated[str, since(7)] = ""
-    fetch_ns: Duration = Duration(0)
-    content: str = ""
-    """The digest of what the commit says, if its source needs approvals."""
-    keeps_drift: bool = False
-    """Manual changes stay in the stacks whose definitions don't change."""
-    drifted: tuple[str, ...] = ()
-    """The stacks that admission has left out for that reason."""
-    repairs: RevisionId = RevisionId("")
-    """If set, only manual changes to these stacks of that revision are undone."""
-    promotes_stacks: Annotated[bool, since(8)] = False
-    promoted: tuple[str, ...] | None = None
-    """If its source takes stacks one by one, those that it takes now, without their suffix."""
-    hotfix_by: Annotated[str, since(8)] = ""
-    """For a hotfix, the user who deploys it."""
-    takes_volumes: bool = False
-    """An admin adopts the stacks, so each gets the unused volumes with its name that another source has left."""
-    held: Annotated[tuple[str, ...], since(8)] = ()
-    is_partial: Annotated[bool, since(8)] = False
 
     def leaves(self, stack: str) -> bool:
         """Return True if a stack keeps its release, and at most has manual changes undone."""
-        return stack in self.left or stack in self.held
+        return False
 
     @property
     def stack_names(self) -> tuple[str, ...]:
         """Return the names of all stacks of the revision, including those that admission has left out of `stacks`."""
+        return tuple(stack.name for stack in self.stacks)
+
+    @property
+    def is_rollback(self) -> bool:
+        """Return True if the command rejects what its stacks run."""
+        return False
+
+
+class ApplyStacks(DeployRevision):
+    """Command to deploy the files that a user has sent.
+
+    - `base_version`: identifies the cluster state that `stackd plan` saw, or 0 for any state.
+    - `alone`: each stack is new and has one standalone service with the stack's name.
+    - `homes`: the nodes that already have the services' volume data.
+    """
+
+    source: str = ""
+    base_version: int = 0
+    alone: Annotated[bool, since(4)] = False
+    homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
+
+
+class DeployCommit(DeployRevision):
+    """Command of a source to deploy a commit, or the files of its directory. Only this one is subject to gates and holds.
+
+    - `left`: stacks that changed in the source but are not deployed yet.
+    - `cluster`: the changes of its cluster file.
+    - `fetch_ns`: the time that fetching and reading the commit took.
+    - `content`: the digest of what the commit says, if its source needs approvals.
+    - `keeps_drift`: manual changes stay in the stacks whose definitions don't change.
+    - `takes_volumes`: an admin adopts the stacks, so each gets the unused volumes with its name that another source has left.
+    - `promoted`: if its source takes stacks one by one, those that it takes now, without their suffix.
+    - `hotfix_by`: for a hotfix, the user who deploys it.
+
+    Admission fills in the rest:
+
+    - `held`: stacks that stay as they are, because the source still has the definition that was rolled back.
+    - `drifted`: stacks that are left out to keep their manual changes.
+    - `all_stacks`: all names in their order, with the manifest digests of those left out of `stacks` and "" for the others.
+    """
+
+    left: Annotated[tuple[str, ...], since(4)] = ()
+    cluster: Annotated[ClusterChanges | None, since(7)] = None
+    fetch_ns: Duration = Duration(0)
+    content: str = ""
+    keeps_drift: bool = False
+    takes_volumes: bool = False
+    promotes_stacks: Annotated[bool, since(8)] = False
+    promoted: tuple[str, ...] | None = None
+    hotfix_by: Annotated[str, since(8)] = ""
+    held: Annotated[tuple[str, ...], since(8)] = ()
+    drifted: tuple[str, ...] = ()
+    all_stacks: dict[str, ManifestDigest] | None = None
+
+    def leaves(self, stack: str) -> bool:
+        return stack in self.left or stack in self.held
+
+    @property
+    def stack_names(self) -> tuple[str, ...]:
         return tuple(self.all_stacks or (stack.name for stack in self.stacks))
+
+
+class RestoreStacks(DeployRevision):
+    """Command to give stacks definitions from their history: a rollback, an automatic revert, or the return from either.
+
+    - `back_from`: the commit that is rejected, or "" for the return to a rejected one.
+    - `is_partial`: it concerns single stacks, and their source stays at its commit.
+    - `data_rollback`: the ID of the rollback with data that this is a part of.
+    """
+
+    back_from: Annotated[str, since(2)] = ""
+    is_partial: Annotated[bool, since(8)] = False
+    data_rollback: Annotated[str, since(7)] = ""
+
+    @property
+    def is_rollback(self) -> bool:
+        return bool(self.back_from)
+
+
+class RepairStacks(DeployRevision):
+    """Command to undo the manual changes to stacks of a source's latest `revision`. No job runs, and nothing is retried."""
+
+    revision: RevisionId
+
+    def leaves(self, stack: str) -> bool:
+        return True
+
+
+AnyDeployment = ApplyStacks | DeployCommit | RestoreStacks | RepairStacks
 
 
 class RemoveStack(Record):

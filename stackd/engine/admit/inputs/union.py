@@ -73,7 +73,7 @@ from stackd.engine.admit.inputs.sources import (
     ReportSource,
     SuspendSource,
 )
-from stackd.engine.admit.inputs.stacks import DeployRevision, RemoveStack, StageContent
+from stackd.engine.admit.inputs.stacks import AnyDeployment, RemoveStack, StageContent
 from stackd.engine.admit.inputs.users import PutUser, RemoveUser
 from stackd.engine.admit.inputs.volumes import (
     HoldCopy,
@@ -87,7 +87,7 @@ from stackd.engine.state.tag_lookups import ReportTagLookups
 
 Input = (
     StageContent
-    | DeployRevision
+    | AnyDeployment
     | ScaleService
     | ForceUpdate
     | SetSpec

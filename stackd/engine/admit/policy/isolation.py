@@ -14,7 +14,14 @@ from functools import cache, partial
 import msgspec
 
 from stackd.base.levels import downgrade
-from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
+from stackd.engine.admit.inputs import (
+    CreateService,
+    DeployCommit,
+    DeployRevision,
+    RollbackService,
+    SetSpec,
+    Violation,
+)
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.ports import check_entry_ports
 from stackd.engine.admit.refusal import Refusal
@@ -234,7 +241,7 @@ class _Owners:
 
 
 def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[RouteClaim | VolumeClaim]) -> None:
-    takes_volumes = isinstance(given, DeployRevision) and given.takes_volumes
+    takes_volumes = isinstance(given, DeployCommit) and given.takes_volumes
     violations = tuple(
         _violation(claim, owner)
         for claim in new

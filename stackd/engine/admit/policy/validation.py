@@ -51,7 +51,7 @@ def validate(view: View, given: Input) -> None:
     """Raise Refusal if a command has a name, number or text that must not be stored."""
     _check_storable(given)
     match given:
-        case DeployRevision() if not given.back_from:  # a revert restores what was accepted before
+        case DeployRevision() if not given.is_rollback:  # a revert restores what was accepted before
             for stack in given.stacks:
                 _check_stack(view, stack)
         case CreateService():

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from stackd.api.views import ChangeView, EntryPlanView, WarningView
 from stackd.base.errors import Forbidden, Position, Problem, SpecErrors, StackdError
 from stackd.base.records import pairs
-from stackd.engine.admit.inputs import ClusterChanges, DeployRevision, Input, Rejected, StageContent
+from stackd.engine.admit.inputs import ClusterChanges, DeployCommit, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
 from stackd.engine.state.declaration import DeclaredNode
 from stackd.engine.state.declared_entries import declaration, fingerprints, stored_entries, unbound_nodes
@@ -200,7 +200,7 @@ def _declared_node(name: str, value: Any) -> DeclaredNode:
 
 def _applied(state: Store, source: str, commit: str, file: ClusterFile, stage: StageContent, changes: ClusterChanges) -> Store:
     copy, principal = approved_copy(state, source, commit), Principal(kind=PrincipalKind.SOURCE, name=source)
-    command = DeployRevision(label=commit, source=source, stacks=(), principal=principal, cluster=changes)
+    command = DeployCommit(label=commit, source=source, stacks=(), principal=principal, cluster=changes)
     for reply in ForecastRun(copy, copy.view.now, TaskTimings(), b"cluster file").begin((stage, command)).replies:
         if isinstance(reply, Rejected):
             position = _position(file, reply.violations[0].key if reply.violations else "")

@@ -13,7 +13,7 @@ from stackd.api.control.service import PLAN, PlanRequest
 from stackd.api.views import PlanView, ServicePlanView
 from stackd.cli.render.plan import plan_text
 from stackd.engine import forecast
-from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.inputs import ApplyStacks, DeployCommit
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind
 from stackd.manager.deploy.plan import base_version, make_plan
@@ -33,7 +33,8 @@ KEY = RootKey(bytes(KEY_BYTES))
 def plan_of(store: Store, *stacks: StackSpec, prune: tuple[str, ...] = (), source: str = "") -> PlanView:
     content = prepare([(stack, Owner(source=source)) for stack in stacks], KEY)
     principal = Principal(kind=PrincipalKind.SOURCE, name=source) if source else SYSTEM
-    command = DeployRevision(label="next", source=source, stacks=content.manifests, principal=principal, prune=prune)
+    intent = DeployCommit if source else ApplyStacks
+    command = intent(label="next", source=source, stacks=content.manifests, principal=principal, prune=prune)
     return make_plan(store.freeze().view, store.fork(), content, command)
 
 
@@ -160,7 +161,7 @@ def test_plan_reports_uploaded_content_that_the_cluster_would_refuse() -> None:
     store = Store()
     content = prepare([(a_stack("shop", a_service(config=b"a"), config=b"a"), Owner())], KEY)
     forged = msgspec.structs.replace(content, blobs=tuple(msgspec.structs.replace(blob, data=b"b") for blob in content.blobs))
-    command = DeployRevision(label="next", source="", stacks=content.manifests, principal=SYSTEM)
+    command = ApplyStacks(label="next", stacks=content.manifests, principal=SYSTEM)
     assert "digest" in make_plan(store.freeze().view, store.fork(), forged, command).refused
 
 

@@ -11,7 +11,7 @@ import pytest
 from stackd.base.errors import Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import Applied, DeployRevision, Input, RaiseLevel, Rejected, Reply, StageContent
+from stackd.engine.admit.inputs import Applied, ApplyStacks, Input, RaiseLevel, Rejected, Reply, StageContent
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, Owner
@@ -33,8 +33,8 @@ def prepared(*stacks: StackSpec) -> PreparedStacks:
     return prepare([(stack, Owner(file=f"{stack.name}.yaml")) for stack in stacks], KEY)
 
 
-def revision(content: PreparedStacks) -> DeployRevision:
-    return DeployRevision(label="one", source="", stacks=content.manifests, principal=SYSTEM)
+def revision(content: PreparedStacks) -> ApplyStacks:
+    return ApplyStacks(label="one", stacks=content.manifests, principal=SYSTEM)
 
 
 def secretive(name: str = "shop") -> StackSpec:
@@ -153,7 +153,7 @@ def test_small_stack_is_deployed_in_one_raft_entry() -> None:
         recorder = Recorder(manager)
         content = prepared(secretive())
         await deploy(recorder, content, revision(content))
-        assert [[type(one) for one in batch] for batch in recorder.batches] == [[StageContent, DeployRevision]]
+        assert [[type(one) for one in batch] for batch in recorder.batches] == [[StageContent, ApplyStacks]]
 
     play(story)
 
@@ -183,7 +183,7 @@ class CollectingWriter:
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
         self.staged += [one for one in inputs if isinstance(one, StageContent)]
         *others, last = inputs
-        if not isinstance(last, DeployRevision):
+        if not isinstance(last, ApplyStacks):
             return tuple(Applied(changed=True) for _ in inputs)
         self.times -= 1
         missing = Rejected(code="deploy.content.missing", message="it is gone")

@@ -14,7 +14,7 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import DeployRevision, PutSource, RaiseLevel, ReportNode, ReportNotifications, UpdateCluster
+from stackd.engine.admit.inputs import ApplyStacks, PutSource, RaiseLevel, ReportNode, ReportNotifications, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
@@ -213,7 +213,7 @@ def test_notifications_may_use_another_git_repositorys_secret_only_with_the_host
         await manager.submit(UpdateCluster(principal=SYSTEM, disallow=() if has_host else EVERYTHING))
         secret = FileManifest(name="db_pw", digest=manager.view.secrets.get("chat").digest)
         stack = StackManifest(name="db", owner=Owner(source=owner), services=(), secrets=(secret,))
-        await manager.submit(DeployRevision(label="db", source=owner, stacks=(stack,), principal=SYSTEM))
+        await manager.submit(ApplyStacks(label="db", source=owner, stacks=(stack,), principal=SYSTEM))
         repository.settings = read_settings(b"{notify: [db_pw], commit_status: {forge: github, token: db_pw}}")
         await repository.push("aaaa1111", shop="bad", settle=False)
         await asyncio.sleep(60)
