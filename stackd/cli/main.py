@@ -15,6 +15,7 @@ from typing import NoReturn
 import click
 
 from stackd.base.errors import StackdError
+from stackd.cli.core.empty_values import check_command_line
 from stackd.cli.core.errors import NoSuchCommand, exit_code, format_error
 from stackd.cli.core.exit import install_interrupt_handler, run_and_exit
 from stackd.cli.core.groups import CommandEntry, SectionedGroup
@@ -143,6 +144,7 @@ def _run(arguments: Sequence[str], invocation: Invocation) -> int:
     color = False if invocation.environment.get("NO_COLOR") else None
     try:
         invocation.arguments = tuple(canonical(cli, arguments))
+        check_command_line(cli, invocation.arguments, invocation.environment)
         with cli.make_context("stackd", list(invocation.arguments), obj=invocation, color=color) as context:
             cli.invoke(context)
         sys.stdout.flush()

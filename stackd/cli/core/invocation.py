@@ -19,6 +19,7 @@ from stackd.api.transport.destination import TCP, Destination, choose_destinatio
 from stackd.api.transport.paths import SYSTEM_DATA_DIR, default_data_dir, socket_path
 from stackd.base.errors import Unavailable
 from stackd.base.time import Instant
+from stackd.cli.core.empty_values import check_context_variable
 
 if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
@@ -136,6 +137,7 @@ class Invocation:
         return None if is_token(context) else context_path(context, self.environment)
 
     def _client(self) -> Daemon:
+        check_context_variable(self.environment, self.host, self.context)
         host, context, _ = self.destination
         if not context:
             return self.connect(host)

@@ -95,8 +95,8 @@ def _remember_format_flag(name: str, ctx: click.Context, param: click.Parameter,
 
 
 def _remember_data_dir(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-    if reject_empty(ctx, param, value):
-        _remember_host(ctx, param, f"unix://{socket_path(Path(str(value)).absolute())}")
+    if value:
+        _remember_host(ctx, param, f"unix://{socket_path(Path(value).absolute())}")
 
 
 _DATA_DIR_AS_HOST = click.option("--data-dir", hidden=True, is_eager=True, expose_value=False, callback=_remember_data_dir)
@@ -108,8 +108,8 @@ def _remember_host(ctx: click.Context, param: click.Parameter, value: str | None
 
 
 def _remember_context(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-    if context := reject_empty(ctx, param, value):
-        ctx.ensure_object(Invocation).context = context
+    if value:
+        ctx.ensure_object(Invocation).context = value
 
 
 def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
@@ -214,13 +214,6 @@ def wait_options(command: Decorated) -> Decorated:
     return detach(timeout_option(command))
 
 
-def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
-    """Refuse an empty value, which usually comes from an unset shell variable. This is a click callback."""
-    if value == "" and ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE:
-        raise click.BadParameter("the value is empty")
-    return value
-
-
 _FILE_OPTIONS = (
     click.option(
         "-f",
@@ -263,12 +256,9 @@ _FILE_OPTIONS = (
         "--environment",
         default="",
         metavar="NAME",
-        callback=reject_empty,
         help="Environment, such as staging. Its files stack.NAME.yaml and .env.NAME are merged into each stack.",
     ),
-    click.option(
-        "--suffix", default="", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."
-    ),
+    click.option("--suffix", default="", metavar="TEXT", help="Text to append to stack names, such as -staging."),
     click.option(
         "--dialect", type=click.Choice(("swarm", "compose")), help="Rules to follow (default: as in the files, else swarm)."
     ),

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import example, output_option, reject_empty
+from stackd.cli.core.options import example, output_option
 from stackd.cli.render.formats import document
 
 
@@ -38,19 +38,16 @@ from stackd.cli.render.formats import document
     metavar="NAME",
     help="Change only this service, such as web or shop_web (repeatable).",
 )
-@click.option("--environment", default="", metavar="NAME", callback=reject_empty, help="Change only this environment.")
+@click.option("--environment", default="", metavar="NAME", help="Change only this environment.")
 @click.option("--pin", is_flag=True, help="Append the tag's current digest. Uses the credentials of `docker login`.")
 @click.option("--allow-side-effects", is_flag=True, help="Accept changes outside the services whose image changes.")
 @click.option("--commit", is_flag=True, help="Commit the changed files, and no others.")
-@click.option(
-    "-m", "--message", default="", metavar="TEXT", callback=reject_empty, help="Commit message (default: Deploy IMAGE)."
-)
+@click.option("-m", "--message", default="", metavar="TEXT", help="Commit message (default: Deploy IMAGE).")
 @click.option("--push", is_flag=True, help="Push the commit. If another push comes first, repeat the edit on top of it.")
 @click.option(
     "--branch",
     default="",
     metavar="NAME",
-    callback=reject_empty,
     help="Branch to push to or create (default: the current one).",
 )
 @output_option("table", "json")

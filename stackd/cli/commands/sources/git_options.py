@@ -14,15 +14,15 @@ import click
 from stackd.base.time import Duration
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.core.options import normalize_host_paths, reject_empty
+from stackd.cli.core.options import normalize_host_paths
 from stackd.spec.cluster_file.keys import SOURCES
 
 _OPTIONS = (
     key_option(SOURCES["ref"]),
     key_option(SOURCES["path"]),
-    key_option(SOURCES["environment"], callback=reject_empty),
-    key_option(SOURCES["suffix"], callback=reject_empty),
-    key_option(SOURCES["after"], callback=reject_empty),
+    key_option(SOURCES["environment"]),
+    key_option(SOURCES["suffix"]),
+    key_option(SOURCES["after"]),
     key_option(SOURCES["after_time"]),
     key_option(SOURCES["interval"]),
     key_option(SOURCES["ssh_key"]),

@@ -10,7 +10,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import DURATION, example, host_option, output_option, reject_empty
+from stackd.cli.core.options import DURATION, example, host_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.rehearsals import rehearsal_text
 from stackd.cli.wait.poll import PollResult, wait_with_progress
@@ -22,9 +22,7 @@ from stackd.cli.wait.poll import PollResult, wait_with_progress
     )
 )
 @click.argument("stack")
-@click.option(
-    "--ref", metavar="BRANCH", callback=reject_empty, help="Run the stack as merging this branch would make it. Needs an admin."
-)
+@click.option("--ref", metavar="BRANCH", help="Run the stack as merging this branch would make it. Needs an admin.")
 @click.option(
     "--service", "services", multiple=True, metavar="NAME", help="Run only this service and its dependencies. Repeatable."
 )
