@@ -22,7 +22,7 @@ class ConfigView(View, frozen=True, kw_only=True):
 
 
 class SecretView(View, frozen=True, kw_only=True):
-    """A secret, without its content or size."""
+    """A secret, without its content or size. `settings` lists the cluster's settings that use it."""
 
     id: str
     name: str
@@ -34,6 +34,7 @@ class SecretView(View, frozen=True, kw_only=True):
     labels: dict[str, str]
     created_at: str | None
     updated_at: str | None
+    settings: tuple[str, ...] = ()
 
 
 class FileKeyView(View, frozen=True, kw_only=True):

@@ -94,11 +94,15 @@ def config_table(configs: Sequence[ConfigView], now: Instant, *, wide: bool) -> 
 
 def secret_table(secrets: Sequence[SecretView], now: Instant, *, wide: bool) -> str:
     headers: tuple[str, ...] = ("ID", "NAME", "SERVICES", "CREATED", "UPDATED")
-    rows: list[tuple[str, ...]] = [(one.id[:SHORT_ID], one.name, _services(one.services), *_times(one, now)) for one in secrets]
+    rows: list[tuple[str, ...]] = [(one.id[:SHORT_ID], one.name, _secret_uses(one), *_times(one, now)) for one in secrets]
     if wide:
         headers = (*headers, "STATE", "STACK", "LABELS")
         rows = [(*row, one.state, one.stack, _pairs(one.labels)) for row, one in zip(rows, secrets, strict=True)]
     return table(headers, rows)
+
+
+def _secret_uses(secret: SecretView) -> str:
+    return _services([*(f"(cluster setting {name})" for name in secret.settings), *secret.services])
 
 
 def _times(one: ConfigView | SecretView, now: Instant) -> tuple[str, str]:
@@ -184,6 +188,7 @@ def format_secret(one: SecretView, now: Instant) -> str:
             "Template": one.template,
             "Labels": _pairs(one.labels),
             "Services": ", ".join(one.services),
+            "Cluster settings": ", ".join(one.settings),
             "Created": ago(one.created_at, now),
             "Updated": ago(one.updated_at, now),
         }

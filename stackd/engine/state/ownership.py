@@ -87,9 +87,20 @@ def is_foreign_secret(view: View, source: str, secret: Secret) -> bool:
     return bool(secret.stack) and source_of(view, secret.stack) != source
 
 
+def secrets_of_settings(view: View) -> dict[str, tuple[str, ...]]:
+    """Return the cluster's settings that use each secret, by the secret's name. They are named as in the cluster file."""
+    if view.cluster is None:
+        return {}
+    uses: dict[str, tuple[str, ...]] = dict.fromkeys(view.cluster.notify, ("notify",))
+    acme = view.cluster.acme
+    if acme is not None and acme.dns_secret:
+        uses[acme.dns_secret] = (*uses.get(acme.dns_secret, ()), "acme.dns_secret")
+    return uses
+
+
 def is_cluster_credential(view: View, name: str) -> bool:
     """Return True if the cluster's settings use the secret `name`, and no stack has brought it."""
-    if (cluster := view.cluster) is None or name not in (*cluster.notify, cluster.acme and cluster.acme.dns_secret):
+    if name not in secrets_of_settings(view):
         return False
     return (secret := view.secrets.get(name)) is None or not secret.stack
 

@@ -23,6 +23,7 @@ from stackd.engine.allocate.ip_ranges import address_space
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Config, Network, Secret
 from stackd.engine.state.network_keys import key_round_of
+from stackd.engine.state.ownership import secrets_of_settings
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState
@@ -66,7 +67,9 @@ class ObjectHandlers:
     @handles(control.SECRETS)
     async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
         users = ObjectUsage(self._view, ExternalKind.SECRET)
-        return control.Secrets(items=self._listed(self._view.secrets.values(), SecretView, lambda row: secret_view(row, users)))
+        return control.Secrets(
+            items=self._listed(self._view.secrets.values(), SecretView, lambda row: secret_view(self._view, row, users))
+        )
 
     def _listed(self, rows: Iterable[T], kind: type[V], build: Callable[[T], V]) -> tuple[V, ...]:
         """Return the API representations of `rows`, sorted by name. An exception affects only its own row."""
@@ -113,7 +116,7 @@ class ObjectHandlers:
         await self._create(ExternalKind.SECRET, request, caller)
         row = self._view.secrets.get(request.name)
         assert row is not None
-        return secret_view(row, ObjectUsage(self._view, ExternalKind.SECRET))
+        return secret_view(self._view, row, ObjectUsage(self._view, ExternalKind.SECRET))
 
     async def _create(self, kind: ExternalKind, request: control.FileRequest, caller: Caller) -> None:
         blob = self._blob(kind, request.data)
@@ -228,7 +231,7 @@ def config_view(view: View, config: Config, users: ObjectUsage) -> ConfigView:
     )
 
 
-def secret_view(secret: Secret, users: ObjectUsage) -> SecretView:
+def secret_view(view: View, secret: Secret, users: ObjectUsage) -> SecretView:
     return SecretView(
         id=secret.id,
         name=secret.name,
@@ -240,6 +243,7 @@ def secret_view(secret: Secret, users: ObjectUsage) -> SecretView:
         labels=dict(secret.labels),
         created_at=rfc3339(secret.created_at),
         updated_at=rfc3339(secret.updated_at),
+        settings=secrets_of_settings(view).get(secret.name, ()),
     )
 
 

@@ -79,10 +79,14 @@ def update_command(kind: ExternalKind) -> click.Command:
     def update(invocation: Invocation, name: str, path: str, detach: bool, timeout: Duration) -> None:
         request = ContentRequest(kind=kind, name=name, data=read_file_or_stdin(path, limit))
         with invocation.daemon() as daemon:
-            users = next((one.services for one in _list_objects(daemon, kind) if one.name == name), ())
+            found = next((item for item in _list_objects(daemon, kind) if item.name == name), None)
+            users = found.services if found else ()
             if not users:
                 daemon.call(UPDATE_CONTENT, request)
-                report(name, f"{name}: not used by any service")
+                if isinstance(found, SecretView) and found.settings:
+                    report(name, f"{name}: updated for the cluster setting {' and '.join(found.settings)}")
+                else:
+                    report(name, f"{name}: not used by any service")
                 return
         change_services(
             invocation, users, lambda daemon: daemon.call(UPDATE_CONTENT, request).items, detach=detach, timeout=timeout

@@ -32,7 +32,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateFile,
 )
-from stackd.engine.admit.policy.declared_objects import check_declared_objects
+from stackd.engine.admit.policy.admin_objects import check_admin_objects
 from stackd.engine.admit.policy.held_access import (
     HOST_INTERFACE_DRIVERS,
     GrantedSpec,
@@ -75,8 +75,7 @@ def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied
     applied = _with_checked_host_access(draft, given, apply)
     if limit is not None:
         check_stack_limit(LimitedAccess(draft, limit), principal.name, draft.changes_since(savepoint))
-    if principal.kind is PrincipalKind.CERTIFICATE:
-        check_declared_objects(draft, principal.name, given, savepoint)
+    check_admin_objects(draft, principal, given, savepoint)
     if principal != SYSTEM and (rehearsal := active_rehearsal(draft)) is not None:
         check_copy_untouched(draft, rehearsal, draft.changes_since(savepoint))
     if principal != SYSTEM and has_limited_images(draft):
