@@ -41,6 +41,9 @@ from stackd.engine.state.disks import ConsumerKind
 from stackd.engine.state.values import NodeDescription
 from stackd.util.retry import wait_event
 
+ANNOUNCE_TIMEOUT_SECONDS = 2.0
+"""Maximum time for which a stopping daemon waits for the leader."""
+
 RESTORE_TIMEOUT_SECONDS = 60.0
 """Maximum time that a host shutdown waits for an agent that is still starting."""
 
@@ -161,6 +164,11 @@ class Agent:
         """
         self._describer.is_host_stopping = True
         return tuple(runner.assignment.name for runner in await self._shutdown.stop_tasks(await self._restored_tasks()))
+
+    async def announce_stop(self) -> None:
+        """Tell the leader that the daemon exits on purpose, so that it waits for a restart before it moves the tasks."""
+        self._heartbeats.is_daemon_stopping = True
+        await self._shutdown.sync_with_leader(ANNOUNCE_TIMEOUT_SECONDS)
 
     async def _restored_tasks(self) -> TaskSet:
         if not await wait_event(self._restored, RESTORE_TIMEOUT_SECONDS) or self._tasks is None:

@@ -55,7 +55,7 @@ class HostShutdown:
         """Stop all tasks and block new ones, and return those that didn't stop in time. Heartbeats must already report the
         shutdown.
         """
-        await self._sync_with_leader()
+        await self.sync_with_leader()
         if self._is_down:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(EVICTION_TIMEOUT_SECONDS):
@@ -66,16 +66,16 @@ class HostShutdown:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(longest_ns / SECOND + KILL_MARGIN_SECONDS):
                 await tasks.wait_stopped()
-        await self._sync_with_leader()  # it starts the replacements once it has the final statuses
+        await self.sync_with_leader()  # it starts the replacements once it has the final statuses
         return tasks.started()
 
-    async def _sync_with_leader(self) -> None:
+    async def sync_with_leader(self, seconds: float = MANAGER_TIMEOUT_SECONDS) -> None:
         """Wait until the leader has received everything that the agent has reported, unless it is unreachable."""
         try:
-            async with asyncio.timeout(MANAGER_TIMEOUT_SECONDS):
+            async with asyncio.timeout(seconds):
                 for _ in range(_HEARTBEATS if self._is_connected() else 0):
                     self._renewed.clear()
                     self._send_heartbeat()
                     await self._renewed.wait()
         except TimeoutError:
-            log.warning("the leader did not respond during the host's shutdown: seconds=%s", MANAGER_TIMEOUT_SECONDS)
+            log.warning("the leader did not respond during the shutdown: seconds=%s", seconds)

@@ -159,6 +159,8 @@ class Node:
             await self._stopping.wait()
             reporting.cancel()
             trimming.cancel()
+            if supervisor.agent is not None:
+                await supervisor.agent.announce_stop()
 
     def _new_dashboard(self) -> DashboardListener | NoDashboard:
         if not self._options.page_address:

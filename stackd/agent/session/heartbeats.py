@@ -51,6 +51,7 @@ class Heartbeats:
         self._certificate = certificate
         self._due = due
         self._sent_certificate: NodeCertificate | None = None
+        self.is_daemon_stopping = False
 
     def send_now(self) -> None:
         self._due.set()
@@ -100,6 +101,7 @@ class Heartbeats:
                 at=self._clock.now(),
                 traffic=self._ingress.take_traffic(),
                 volumes=tasks.inventory.take_report(),
+                is_daemon_stopping=self.is_daemon_stopping,
             )
             await stream.send(heartbeat)
 

@@ -144,6 +144,7 @@ class Heartbeat(Record, tag="heartbeat"):
     at: Instant = Instant(0)
     traffic: TrafficReport | None = None
     volumes: tuple[FoundCopy, ...] | None = None
+    is_daemon_stopping: bool = False
 
 
 class Assignments(Record, tag="assignments"):

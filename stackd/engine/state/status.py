@@ -51,6 +51,7 @@ class NodeStatus(Record, tag="node-status"):
     - `duplicates`: the other live hosts that have this node's identity, and are refused.
     - `host_answers`: the node is down, but only its daemon is silent. Only nodes with data or a proxy are probed.
     - `host_lost_at`: the time at which such a host ceased to answer, or 0.
+    - `is_daemon_stopping`: the daemon has announced that it exits, and leaves its tasks running.
     """
 
     id: NodeId
@@ -68,6 +69,7 @@ class NodeStatus(Record, tag="node-status"):
     duplicates: Annotated[tuple[AgentHost, ...], since(DATA_IDENTITY_LEVEL)] = ()
     host_answers: Annotated[bool, since(7)] = False
     host_lost_at: Annotated[Instant, since(8)] = Instant(0)
+    is_daemon_stopping: Annotated[bool, since(9)] = False
 
     @property
     def key(self) -> str:

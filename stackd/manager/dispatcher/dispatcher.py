@@ -50,6 +50,7 @@ from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.dispatcher.outbox import Outbox
 from stackd.manager.dispatcher.pauses import Pauses
 from stackd.manager.dispatcher.reports import NodeReports, Now, host_of, node_warning
+from stackd.manager.dispatcher.restarts import may_be_restarting
 from stackd.manager.dispatcher.routing import ROUTING_FEATURES, NodeRouting, RoutingEvents
 from stackd.manager.dispatcher.session import AgentSession, HeartbeatFailure
 from stackd.manager.ingress.routes import RouteTable
@@ -105,7 +106,7 @@ class Dispatcher:
         self._heartbeat = heartbeat
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
-        self._liveness = Liveness(self._submit, self._grace_seconds, self._pauses, self._host_answers)
+        self._liveness = Liveness(self._submit, self._grace_seconds, self._pauses, self._host_answers, self._is_restarting)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._duplicates = DuplicateGuard(view, submit, self._sessions)
         self._directory = NetworkDirectory(view, faults)
@@ -166,6 +167,14 @@ class Dispatcher:
         has_data = any(is_running(view, task.id) and is_tied_to_node(view, task) for task in view.tasks_of_node(node_id))
         has_proxy = status.state is NodeState.DOWN and ingress_ports(view.nodes.get(node_id)) is not None
         return (has_data or has_proxy) and await self._probe(address)
+
+    async def _is_restarting(self, node_id: NodeId) -> bool:
+        """Return True if a silent node's daemon is expected back, and its host still answers."""
+        status = self._view.node_statuses.get(node_id)
+        if self._probe is None or status is None or not may_be_restarting(self._view, status):
+            return False
+        address = address_of(status)
+        return bool(address) and await self._probe(address)
 
     async def serve(
         self,

@@ -18,6 +18,7 @@ from stackd.engine.admit.inputs import ReportNode
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.pauses import Pauses
+from stackd.manager.dispatcher.restarts import RESTART_SECONDS
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +27,8 @@ HEARTBEAT_FAILURE = "heartbeat failure"
 
 RETRY_SECONDS = 1.0
 """Delay before retrying when a node's disconnected or down state could not be stored."""
+
+NodeProbe = Callable[[NodeId], Awaitable[bool]]
 
 
 @dataclass(slots=True)
@@ -45,12 +48,13 @@ class _Absence:
 
 class Liveness:
     """Tracker of disconnected nodes. A node is down after `grace_seconds` without a session. While its host answers, that is
-    probed again after each such period.
+    probed again after each such period. A node for which `is_restarting` holds gets further periods, up to `RESTART_SECONDS`.
     """
 
     def __init__(
-        self, submit: Submit, grace_seconds: float, pauses: Pauses, host_answers: Callable[[NodeId], Awaitable[bool]]
+        self, submit: Submit, grace_seconds: float, pauses: Pauses, host_answers: NodeProbe, is_restarting: NodeProbe
     ) -> None:
+        self._is_restarting = is_restarting
         self._host_answers = host_answers
         self._submit = submit
         self._pauses = pauses
@@ -96,6 +100,8 @@ class Liveness:
                 due = [node_id for node_id, absence in absent.items() if self._due_at(absence) <= self._now()]
                 for node_id, absence in absent.items():
                     await self._report_disconnected(node_id, absence)
+                await asyncio.gather(*(self._extend_for_restart(node_id, absent[node_id]) for node_id in due))
+                due = [node_id for node_id in due if self._due_at(absent[node_id]) <= self._now()]
                 for node_id, answers in zip(due, await asyncio.gather(*map(self._host_answers, due)), strict=True):
                     await self._report_down(node_id, absent[node_id], host_answers=answers)
             except StackdError as error:
@@ -103,6 +109,11 @@ class Liveness:
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
             await self._wait_for_next()
+
+    async def _extend_for_restart(self, node_id: NodeId, absence: _Absence) -> None:
+        limit = absence.since + RESTART_SECONDS
+        if absence.deadline < limit and await self._is_restarting(node_id):
+            absence.deadline = min(self._now() + self._grace_seconds, limit)
 
     async def _report_disconnected(self, node_id: NodeId, absence: _Absence) -> None:
         if absence.reason and self._absent.get(node_id) is absence:

@@ -69,6 +69,7 @@ class NodeReports:
         self._version = hello.version
         self._trouble = hello.trouble
         self._warning = node_warning(hello, now)
+        self._is_daemon_stopping = False
         self._describe_again = False
         self._statuses = CoalescingQueue[TaskId, TaskStatus]()
         self._stores_data = stores_data
@@ -105,9 +106,11 @@ class NodeReports:
         """
         if heartbeat.volumes is not None:
             await self._submit(ReportCopies(node_id=self.node_id, found=heartbeat.volumes))
-        before = self._trouble, self._warning
-        self._trouble, self._warning = heartbeat.trouble, node_warning(heartbeat, self._now)
-        has_changed = before != (self._trouble, self._warning)
+        before = self._trouble, self._warning, self._is_daemon_stopping
+        self._trouble = heartbeat.trouble
+        self._warning = node_warning(heartbeat, self._now)
+        self._is_daemon_stopping = heartbeat.is_daemon_stopping
+        has_changed = before != (self._trouble, self._warning, self._is_daemon_stopping)
         must_register = heartbeat.description is not None or heartbeat.certificate is not None or has_changed
         if must_register or (self._trouble is not None and self._trouble.lasting):
             await self._describe(heartbeat.description or self._description, heartbeat.certificate)
@@ -137,6 +140,7 @@ class NodeReports:
                 version=self._version,
                 trouble=self._trouble,
                 remark=self._warning,
+                is_daemon_stopping=self._is_daemon_stopping,
             )
         )
 

@@ -38,6 +38,7 @@ Fault = Callable[[ClusterNode], contextlib.AbstractContextManager[None]]
 def stopped_daemon(node: ClusterNode) -> Iterator[None]:
     node.stop()
     yield
+    time.sleep(30)  # longer than a planned restart may take, so that the node is marked down
     node.start_soon()
 
 

@@ -78,6 +78,7 @@ class RegisterNode(Record):
     trouble: NodeCondition | None = None
     remark: str = ""
     running: tuple[TaskId, ...] = ()
+    is_daemon_stopping: bool = False
 
 
 class ReportNode(Record):

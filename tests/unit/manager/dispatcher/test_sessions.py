@@ -555,3 +555,27 @@ def test_entry_node_is_probed_after_it_has_been_marked_down():
 
     node = Node(id=a_node_status().id, created_at=0, labels=(("stackd.entry", "on"),))
     scenario(main, *ROWS, node, replace(a_node_status(), address="192.0.2.1"))
+
+
+@pytest.mark.parametrize(
+    ("status", "level", "host_dies_at", "down_at"),
+    [
+        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 999, 70),
+        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 0, 30),
+        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 35, 45),
+        ({"version": "1.2.0"}, FEATURE_LEVEL, 999, 70),
+        ({}, 8, 999, 70),
+        ({}, FEATURE_LEVEL, 999, 30),
+    ],
+)
+def test_new_leader_waits_for_a_planned_restart_only_while_the_host_answers(status, level, host_dies_at, down_at):
+    async def main(harness, connect):
+        harness.live_hosts.add("192.0.2.1")
+        asyncio.get_running_loop().call_later(host_dies_at, harness.live_hosts.clear)
+        await asyncio.sleep(down_at - 1)
+        assert states(harness) == []
+        await asyncio.sleep(2)
+        assert states(harness) == [NodeState.DOWN]
+
+    cluster = Cluster(id="c1", created_at=NOW, feature_level=level)
+    scenario(main, *ROWS, cluster, replace(a_node_status(), address="192.0.2.1", **status))
