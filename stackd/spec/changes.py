@@ -34,6 +34,8 @@ _SECTIONS = {
     "rehearse": "x-stackd.rehearse",
     "restores_missing": "x-stackd.volumes.when_missing",
     "host_folders": "x-stackd.volumes.host_folders",
+    "logs_and_caches": "x-stackd.volumes.logs_and_caches",
+    "members": "x-stackd.update.members",
     "shares_data": "x-stackd.volumes.shared",
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",

@@ -1,11 +1,12 @@
 """Fills in the keys that a file omits, as its `defaults` line chooses (docs/design/067-defaults.md). Pure.
 
-The result has only keys that a user could have written, so nothing after the loader knows about the line. What a released value
-fills in must never change: better defaults get a new value.
+The result has only keys that a user could have written, so the engine doesn't know about the line. What a released value
+fills in must never change: better defaults get a new value. A key that limits a wrong default is listed as a correction.
 """
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -23,13 +24,14 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.mounts import is_node_local
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
-from stackd.spec.stack.service import HostFolders, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
 
 SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 """The keys that the line fills in at the top of `.stackd.yaml`."""
@@ -58,6 +60,9 @@ def _filled(service: ServiceDocument, stack: StackDocument, *, as_compose: bool)
     service = _with_extension(service, executor=CONTAINER, pin_image=True)
     if written and service.extension.when_lost == WhenLost.RESTORE:
         service = _with_extension(service, fence=True)
+    if any(mount.type == MountType.BIND and _is_log_or_cache(mount) for mount in written):
+        is_pinned = service.extension.host_folders == HostFolders.LOCAL
+        service = _with_correction(service, "logs_and_caches", LogsAndCaches.DATA if is_pinned else LogsAndCaches.DISPOSABLE)
     if any(one.type == MountType.BIND for one in written):
         service = _with_extension(service, host_folders=HostFolders.LOCAL.value)
     if service.deploy.restart_policy is None or service.deploy.restart_policy.delay is None:
@@ -80,6 +85,18 @@ def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocume
     return replace(service, extension=replace(service.extension, **omitted))
 
 
+def _with_correction(service: ServiceDocument, name: str, value: LogsAndCaches | Membership) -> ServiceDocument:
+    """Fill in an omitted key that stackd 1.2 didn't have, and note that, so that an upgrade alone deploys nothing."""
+    if getattr(service.extension, name):
+        return service
+    extension = replace(service.extension, corrections=(*service.extension.corrections, name), **{name: value.value})
+    return replace(service, extension=extension)
+
+
+def _is_log_or_cache(mount: MountDocument) -> bool:
+    return posixpath.normpath(mount.target) in LOG_AND_CACHE_TARGETS
+
+
 def _as_member(service: ServiceDocument, stack: StackDocument, written: Sequence[MountDocument]) -> ServiceDocument:
     """Let replicas with their own data stop in turn, also if they are scaled by hand, and keep those that are unhealthy."""
     has_copies = mode_of(service) is ServiceMode.REPLICATED and any(_is_on_node(one, stack) for one in written)
@@ -87,6 +104,8 @@ def _as_member(service: ServiceDocument, stack: StackDocument, written: Sequence
         service = _with_extension(service, unhealthy="keep")
     if not has_copies:
         return service
+    if service.extension.group is None and all(_is_log_or_cache(mount) for mount in written if _is_on_node(mount, stack)):
+        service = _with_correction(service, "members", Membership.WITH_DATA)  # its image may have a VOLUME with data
     is_taken = any(one.extension.group == service.name for one in stack.services.values())
     return _with_extension(service, group=f"service:{service.name}" if is_taken else service.name)
 

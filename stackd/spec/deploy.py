@@ -42,7 +42,7 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
-from stackd.spec.stack.service import HostFolders, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
 
 E = TypeVar("E", bound=StrEnum)
 
@@ -93,7 +93,9 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         backup=extension.backup,
         rehearse=extension.rehearse if extension.backup else None,
         restores_missing=extension.when_missing == "restore" and extension.backup is not None,
-        host_folders=HostFolders(extension.host_folders) if extension.host_folders in tuple(HostFolders) else None,
+        host_folders=_optional(HostFolders, extension.host_folders),
+        logs_and_caches=_optional(LogsAndCaches, extension.logs_and_caches),
+        members=_optional(Membership, extension.members),
         shares_data=bool(extension.shared),
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
@@ -104,6 +106,10 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
+
+
+def _optional(kind: type[E], text: str) -> E | None:
+    return kind(text) if text in tuple(kind) else None
 
 
 def _update(document: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:

@@ -261,6 +261,10 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     defaults: str = ""
     max_crashes: int | None = None
     unless_data: tuple[str, ...] = ()
+    logs_and_caches: str = ""
+    members: str = ""
+    corrections: tuple[str, ...] = ()
+    """Not a key of the file: see `ServiceSpec.corrections`."""
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -134,8 +134,10 @@ def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
     update = {name: value for name in ("group", "max_crashes") if (value := getattr(section, name)) is not None}
     update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
+    if section.members:
+        update["members"] = section.members
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
-    volume_keys = ("when_lost", "when_missing", "host_folders", "shared")
+    volume_keys = ("when_lost", "when_missing", "host_folders", "logs_and_caches", "shared")
     volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
     keys = {
         "executor": section.executor,

@@ -28,6 +28,7 @@ def request_plan(cluster: Cluster, request: PlanRequest) -> PlanView:
     services = (service for stack in request.stacks for service in stack.services)
     for service in services if plan.known_level < FEATURE_LEVEL and not plan.refused else ():
         settings = replace(service.settings, unlimited_pids=False)  # an older stackd has no default limit to lift
+        settings = service.without_corrections(settings)
         need = max(required_level(service.task), required_level(settings))
         if need.level > plan.known_level:
             message = f"cannot deploy {service.name}: the manager runs an older stackd, which would ignore {need.field}"

@@ -18,8 +18,9 @@ from stackd.engine.schedule.host_groups import HostGroups, Member
 from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.placement import TaskGroup
-from stackd.engine.slots.volumes import nodes_with_stale_copies
+from stackd.engine.slots.volumes import node_with_disposable_data, nodes_with_stale_copies
 from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.disposable import disposable_targets
 from stackd.engine.state.failures import FAILURE_THRESHOLD
 from stackd.engine.state.missing_volumes import awaited_restore
 from stackd.engine.state.model import Service, Task
@@ -35,7 +36,9 @@ def pinned_to_home_nodes(view: View, groups: HostGroups, nodes: NodeSet, pending
     """Return the pending tasks, each bound to the best node that it belongs on and that can take it, if there is one."""
     if len(view.nodes) < 2 or all(task.node_id for task in pending.tasks):
         return list(pending.tasks)
-    if not pending.spec.lifecycle and not groups.group_of(pending.service):
+    if not (
+        pending.spec.lifecycle or groups.group_of(pending.service) or disposable_targets(view, pending.service, pending.spec)
+    ):
         return list(pending.tasks)
     chooser = _HomeChooser(view, groups, nodes, pending)
     return [task if task.node_id else msgspec.structs.replace(task, node_id=chooser.choose(task)) for task in pending.tasks]
@@ -57,6 +60,11 @@ class _HomeChooser:
         earlier = [one for one in self._view.tasks_in_slots(task.service_id, {slot_key(task)}) if one.node_id]
         earlier.sort(key=lambda one: (one.version, one.id), reverse=True)
         leaving = () if task.is_canary else earlier
+        cached = node_with_disposable_data(self._view, self._service, task)
+        if cached and self._take(cached, leaving):
+            return cached
+        if not (self._spec.lifecycle or self._whole):
+            return NodeId("")
         if (last := self._last_node(earlier)) and self._take(last, leaving):
             return last
         usable = [one for one in self._group_nodes if not self._keeps_rejecting(one, earlier)]

@@ -35,7 +35,7 @@ from stackd.engine.schedule.volume_affinity import (
 from stackd.engine.schedule.writer_gate import hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies
+from stackd.engine.slots.volumes import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.missing_volumes import is_missing
@@ -145,6 +145,7 @@ def _assign_group(
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
                 assigned = _assign_task(draft, task, placements.assigned[task.id], given, owner)
+                leave_disposable_volumes(draft, service, assigned)
                 hold_volumes(draft, service, assigned, task_volumes(draft, task))
         _mark_pending(
             draft,

@@ -11,7 +11,7 @@ from stackd.engine.schedule.data_gate import (
     blocked_by_data,
 )
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.slots import is_down, is_live
+from stackd.engine.slots.slots import is_down, is_live, spec_of
 from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.data_history import (
     data_history,
@@ -19,10 +19,10 @@ from stackd.engine.state.data_history import (
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
 from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import describe_data
+from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
@@ -31,6 +31,7 @@ from stackd.engine.state.volume_copies import (
     copy_arguments,
     node_argument,
 )
+from stackd.spec.mount_targets import holds_database
 from stackd.spec.stack import WhenLost
 
 VOLUME_ELSEWHERE = "schedule.volume_elsewhere"
@@ -114,7 +115,7 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
         choices = ways_to_leave(draft, leaving, _node_of(draft, staying))
     elif away := unavailable_reason(draft, affinity):
         why = f"{describe_data(copy)} is on {where}, which {away}"
-        choices = [f"bring {where} back", *ways_to_leave(draft, copy)]
+        choices = [f"bring {where} back", *ways_to_leave(draft, copy), *_settings_that_unpin(draft, copy)]
     else:
         return replace(failure, message=f"{describe_data(copy)} is on {where}: {failure.message}")
     return PlacementFailure(VOLUME_ELSEWHERE, "; ".join(filter(None, (why, ", or ".join(choices)))), lacks_room=False)
@@ -136,6 +137,23 @@ def ways_to_leave(view: View, copy: Volume, to: str = "NODE") -> list[str]:
     has_backup = is_record_outdated or (copy.backup is not None and copy.backup.at)
     restore = [f"restore its backup: `stackd volume restore {name} --to {to}`"] if has_backup else []
     return [*restore, f"start without the data: `stackd volume release {name}`"]
+
+
+def _settings_that_unpin(view: View, copy: Volume) -> list[str]:
+    """Return the setting that ends the pin of a folder or anonymous volume, unless it is backed up or beside a database."""
+    users = filter(None, (view.service_named(holder.service) for holder in users_of(view, copy)))
+    for service in users:
+        spec = spec_of(view, service.spec)
+        targets = (copy.target, *(mount.target for mount in spec.container.mounts))
+        if service.settings.backup or any(holds_database(spec.container, target) for target in targets):
+            return []
+        if copy.target and persistent_volumes(spec):
+            return []  # `when_lost` would give up the named volumes too
+    if is_folder(copy.name):
+        return ["set `x-stackd.volumes.host_folders: synced` if the service can use any node's folders"]
+    if copy.target:
+        return ["set `x-stackd.volumes.when_lost: empty` if the service can do without its files"]
+    return []
 
 
 def _node_of(view: View, copy: Volume) -> str:

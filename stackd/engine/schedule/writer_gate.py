@@ -12,7 +12,8 @@ from stackd.engine.slots.volumes import was_placed
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_data import holder_of
 from stackd.engine.state.view import View
-from stackd.engine.state.written_directories import SHARING_HINT, Directory, is_database_directory, written_directories
+from stackd.engine.state.written_directories import SHARING_HINT, Directory, written_directories
+from stackd.spec.mount_targets import is_database_directory
 from stackd.spec.stack import ServiceMode, TaskSpec
 
 VOLUME_SHARED = "schedule.volume_shared"
@@ -23,13 +24,14 @@ def hold_second_databases(view: View, service: Service, spec: TaskSpec, tasks: S
     settings = service.settings
     if settings.mode is not ServiceMode.REPLICATED or settings.replicas < 2 or settings.shares_data:
         return
-    if not any(is_database_directory(spec, mount) for mount in spec.container.mounts):
+    if not any(is_database_directory(spec.container, mount.target) for mount in spec.container.mounts):
         return
     on_file_server = shared_folders(view, [service])
 
     def directories(task: Task, node_id: NodeId) -> list[Directory]:
         own = spec_of(view, task.spec)
-        found = (one for one, mount in written_directories(service, own, node_id) if is_database_directory(own, mount))
+        written = written_directories(service, own, node_id)
+        found = (directory for directory, mount in written if is_database_directory(own.container, mount.target))
         return [one._replace(node_id=NodeId("")) if one.name in on_file_server else one for one in found]
 
     def is_new(task: Task) -> bool:

@@ -15,7 +15,7 @@ from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import Slot, is_finished, is_lost, node_matches, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import has_members, peers_of
+from stackd.engine.state.groups import MEMBERS_HINT, has_members, peers_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import Holder, Volume
@@ -124,4 +124,6 @@ def describe_override(view: View, service: Service, missing: int) -> str:
     if peers_of(view, service):
         return f"to risk the quorum instead, deploy `update_config.parallelism: {missing + 1}` for the whole group"
     command = f"stackd service update --update-parallelism {missing + 1} {service.name}"
-    return f"to risk the quorum instead, run `{command}{' --override' * bool(source_of(view, service.stack))}`"
+    if source_of(view, service.stack):
+        command += " --override"
+    return f"to risk the quorum instead, run `{command}`; {MEMBERS_HINT}"

@@ -2,8 +2,8 @@
 
 A *copy* is such data on one node (`status.Volume`), and its *holders* are the slots whose data it contains. A slot holds a
 copy from the moment its task is assigned to the node, and releases it if that task never starts. After that only a user or the
-service's `when_lost` setting can release it. A slot holds at most one copy of a volume: the one used by its newest started
-task.
+service's `when_lost` setting can release it, unless it is disposable. A slot holds at most one copy of a volume: the one used
+by its newest started task.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from stackd.engine.state.data_identity import (
     DataIdentity,
 )
 from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.disposable import disposable_data
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_7_SPECS
@@ -76,6 +77,17 @@ def volume_affinity_of(
     return VolumeAffinity(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
 
 
+def node_with_disposable_data(view: View, service: Service, task: Task) -> NodeId | None:
+    """Return the node that a task prefers because its logs or caches are there. Under Swarm's rules, folders don't count."""
+    spec = spec_of(view, task.spec)
+    for name in sorted(disposable_data(view, service, spec, task.slot)):
+        if is_folder(name) and not spec.lifecycle:
+            continue
+        if (copy := _copy_for(view, holder_of(service, task), name)) is not None:
+            return copy.node_id
+    return None
+
+
 def _copy_for(view: View, holder: Holder, name: str, taken: Container[NodeId] = ()) -> Volume | None:
     """Return the node-local copy of a volume that decides where a replica (`holder`) must run: the replica's own, or else one
     used by another service.
@@ -124,7 +136,8 @@ def was_placed(view: View, task: Task) -> bool:
 def has_own_data(view: View, service: Service, task: Task) -> bool:
     """Return True if the copies on a task's node still belong to its replica, and none of them is in doubt."""
     reported = (one.name for one in view.status_of(task.id).data if is_pinned(view, task))
-    copies = (copy_on(view, name, task.node_id) for name in (*task_volumes(view, task), *reported))
+    names = {*task_volumes(view, task), *reported} - disposable_data(view, service, spec_of(view, task.spec), task.slot)
+    copies = (copy_on(view, name, task.node_id) for name in names)
     return all(
         holder_of(service, task) in copy.holders and find_dispute(view, copy.name, copy.node_id) is None for copy in copies
     )
@@ -311,6 +324,18 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
             draft.event(
                 "volume.given_up", name, f"starting without the data of volume {copy.name} on {where}", stack=service.stack
             )
+
+
+def leave_disposable_volumes(draft: Draft, service: Service, task: Task) -> None:
+    """Release the copies of a replica's disposable named volumes that aren't on the node of its newly assigned task."""
+    volumes = task_volumes(draft, task)
+    if not volumes or not task.slot:
+        return
+    holder = holder_of(service, task)
+    for name in sorted(disposable_data(draft, service, spec_of(draft, task.spec), task.slot).intersection(volumes)):
+        for copy in draft.copies_of(name):
+            if holder in copy.holders and copy.node_id != task.node_id:
+                release_copy(draft, copy, holder)
 
 
 def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:

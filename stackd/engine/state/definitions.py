@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.ids import BlobDigest
+from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
@@ -29,7 +30,9 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
 
 
 def is_same_version(stored: ServiceSettings, wanted: ServiceSettings) -> bool:
-    """Return True if the settings differ at most in `unlimited_pids`. An upgrade alone sets that, and must rerun no job."""
+    """Return True if the settings differ at most in what an upgrade alone sets, which must rerun no job."""
+    if stored.mode in JOB_MODES:
+        wanted = msgspec.structs.replace(wanted, logs_and_caches=stored.logs_and_caches)
     return stored == msgspec.structs.replace(wanted, unlimited_pids=stored.unlimited_pids)
 
 

@@ -37,6 +37,10 @@ def writable_mounts(spec: TaskSpec) -> set[Mount]:
     return {mount for mount in spec.container.mounts if not mount.read_only and mount.type is not MountType.TMPFS}
 
 
+def is_socket(mount: Mount) -> bool:
+    return mount.type is MountType.BIND and mount.source.endswith(".sock")
+
+
 def is_folder(name: str) -> bool:
     """Return True if the name of some data is the path of a host folder. No volume's name contains a slash."""
     return name.startswith("/")
@@ -54,7 +58,7 @@ def host_folders(spec: TaskSpec) -> list[Mount]:
     return [
         mount
         for mount in spec.container.mounts
-        if mount.type is MountType.BIND and not mount.content and mount.source != "/" and not mount.source.endswith(".sock")
+        if mount.type is MountType.BIND and not mount.content and mount.source != "/" and not is_socket(mount)
         if not any(is_within(mount.source, path) for path in _SYSTEM_PATHS)
     ]
 

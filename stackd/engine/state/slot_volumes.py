@@ -1,4 +1,4 @@
-"""Expands `{{.Task.Slot}}` in names, so that a volume for each replica is an ordinary volume (design/070)."""
+"""Finds the volumes of each replica. It expands `{{.Task.Slot}}` in names, so that those are ordinary volumes (design/070)."""
 
 from __future__ import annotations
 
@@ -7,16 +7,18 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from stackd.engine.state.groups import MEMBERS_LEVEL
-from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.spec.stack import TaskSpec
+from stackd.spec.stack import MountType, TaskSpec
 
 if TYPE_CHECKING:  # workers import this module, and have no store
     from stackd.engine.state.draft import Draft
+
+MEMBERS_LEVEL = 8
+"""Cluster feature level from which members wait for each other."""
 
 _FIELD = re.compile(r"\{\{\s*\.(Task\.Slot|Service\.Name)\s*\}\}")
 
@@ -59,6 +61,23 @@ def service_volumes(view: View, service: str, spec: TaskSpec, replicas: int) -> 
     filled = sorted({task.slot for task in tasks if task.desired is not TaskState.REMOVE})
     slots = list(dict.fromkeys((*filled, *range(1, replicas + 1))))[:replicas] or [0]
     return tuple(dict.fromkeys(with_slot(name, service, slot) for slot in slots for name in names))
+
+
+def kept_copies(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> list[Volume]:
+    """Return the copies of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
+    if not spec.lifecycle:
+        return []
+    covered = {mount.target for mount in spec.container.mounts if mount.source or mount.type is not MountType.VOLUME}
+    return [copy for copy in own_anonymous_volumes(view, service, slot) if copy.target not in covered]
+
+
+def own_anonymous_volumes(view: View, service: Service, slot: int | None = None) -> list[Volume]:
+    """Return the copies of a service's kept anonymous volumes, without those of an earlier service of its name."""
+    return [
+        copy
+        for copy in view.anonymous_volumes(service.name, slot)
+        if copy.name == kept_volume_name(service.id, service.name, int(copy.name.split(".")[-2]), copy.target)
+    ]
 
 
 def _expands(view: View, names: tuple[str, ...]) -> bool:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import enum
 
 from stackd.engine.state.backup_folders import protected_folders
+from stackd.engine.state.disposable import disposable_data
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, writable_folders
-from stackd.engine.state.slot_volumes import replica_volumes
+from stackd.engine.state.persistent_volumes import is_folder, writable_folders
+from stackd.engine.state.slot_volumes import kept_copies, replica_volumes, service_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.view import View
-from stackd.spec.stack import MountType, TaskSpec, WhenLost
+from stackd.spec.stack import TaskSpec, WhenLost
 from stackd.spec.stack.service import HostFolders
 
 TASK_DATA_LEVEL = 8
@@ -57,8 +58,26 @@ def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tup
     return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
 
 
+def copies_of_service(view: View, service: Service) -> list[Volume]:
+    """Return the copies of all data that a service's replicas mount, on any node."""
+    row = view.specs.get(service.spec)
+    if row is None:
+        return []
+    names = (*service_volumes(view, service.name, row.spec, service.settings.replicas), *writable_folders(row.spec))
+    return [*kept_copies(view, service, row.spec), *(copy for name in names for copy in view.copies_of(name))]
+
+
 def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of the data without which a replica must not start."""
+    names = _awaited_kinds(view, service, spec, slot)
+    if not names:
+        return ()
+    disposable = disposable_data(view, service, spec, slot)
+    return tuple(name for name in names if name not in disposable)
+
+
+def _awaited_kinds(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
+    """Return the names of a replica's data of the kinds for which its settings make it wait."""
     if not slot or service.settings.when_lost is WhenLost.EMPTY:
         return replica_volumes(view, service.name, spec, slot)
     known = (
@@ -88,19 +107,7 @@ def users_of(view: View, copy: Volume, *, pinned: bool = False) -> list[Holder]:
 
 def kept_volumes(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> tuple[str, ...]:
     """Return the names of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
-    if not spec.lifecycle:
-        return ()
-    covered = {mount.target for mount in spec.container.mounts if mount.source or mount.type is not MountType.VOLUME}
-    return tuple(sorted({copy.name for copy in own_anonymous_volumes(view, service, slot) if copy.target not in covered}))
-
-
-def own_anonymous_volumes(view: View, service: Service, slot: int | None = None) -> list[Volume]:
-    """Return the copies of a service's kept anonymous volumes, without those of an earlier service of its name."""
-    return [
-        copy
-        for copy in view.anonymous_volumes(service.name, slot)
-        if copy.name == kept_volume_name(service.id, service.name, int(copy.name.split(".")[-2]), copy.target)
-    ]
+    return tuple(sorted({copy.name for copy in kept_copies(view, service, spec, slot)}))
 
 
 def _known_folders(view: View, spec: TaskSpec, slot: int) -> list[str]:

@@ -18,6 +18,7 @@ from stackd.engine.state.data_identity import (
     Mismatch,
     find_mismatch,
 )
+from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.persistent_volumes import is_folder
@@ -135,12 +136,21 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
     level = view.cluster.feature_level if view.cluster is not None else 0
     return tuple(
-        replace(
-            expectation_of(copy), feature_level=level, is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name)
-        )
+        replace(_expectation_for_node(view, copy), feature_level=level)
         for copy in copies
         if copy.since and not copy.removing and "{{" not in copy.name
     )
+
+
+def _expectation_for_node(view: View, copy: Volume) -> ExpectedCopy:
+    if is_disposable(view, copy):
+        return expectation_of(accepting_any_disk(copy))
+    return replace(expectation_of(copy), is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name))
+
+
+def accepting_any_disk(copy: Volume) -> Volume:
+    """Return a copy's record without its confirmed mark, so that nothing on its node's disk contradicts it."""
+    return replace(copy, identity=identity_of(copy), confirmed=None)
 
 
 def _are_users_stopped(view: View, name: str) -> bool:

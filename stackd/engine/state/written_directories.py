@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -14,17 +13,6 @@ from stackd.engine.state.persistent_volumes import is_folder, writable_folders
 from stackd.spec.stack import Mount, MountType, TaskSpec
 
 SHARING_HINT = "if they are meant to share it, set `x-stackd: {volumes: {shared: true}}`"
-
-_DATABASE_DIRECTORY = re.compile(
-    r"/var/lib/(?:postgresql|pgsql)(?:/\d+)?(?:/data(?:/pgdata)?|/docker|/main)?"
-    r"|/var/lib/(?:mysql|mongodb|redis|cassandra|scylla|clickhouse|influxdb[23]?|etcd|kafka/data)"
-    r"|/bitnami/(?:postgresql|mysql|mariadb|mongodb|redis|valkey|cassandra|clickhouse|elasticsearch|etcd|kafka)(?:/data)?"
-    r"|/usr/share/(?:elasticsearch|opensearch)/data|/var/opt/mssql(?:/data)?"
-    r"|/data/db|/opt/couchdb/data|/cockroach/cockroach-data|/etcd-data"
-)
-
-_DATABASE_IN_DATA = re.compile(r"(?:.*/)?(?:redis|valkey|keydb|neo4j)(?:[:@][^/]*)?")
-"""Matches the databases whose directory is `/data`, which says nothing by itself."""
 
 _FILE_SERVERS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
 
@@ -52,10 +40,3 @@ def written_directories(service: Service, spec: TaskSpec, node_id: NodeId) -> It
             is_everywhere = options.get("type") in _FILE_SERVERS and "{{" not in options.get("device", "")
             name = expand_volume_name(mount.source, service.name, service.id)
             yield Directory(name, mount.subpath, NodeId("") if is_everywhere else node_id), mount
-
-
-def is_database_directory(spec: TaskSpec, mount: Mount) -> bool:
-    """Return True if a mount is where a well-known database keeps its files, which a second server would corrupt."""
-    if mount.target == "/data" and _DATABASE_IN_DATA.fullmatch(spec.container.image):
-        return True
-    return bool(_DATABASE_DIRECTORY.fullmatch(mount.target)) or f"PGDATA={mount.target}" in spec.container.env

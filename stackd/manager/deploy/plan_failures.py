@@ -18,6 +18,7 @@ from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.routes import routes_of
@@ -101,7 +102,7 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
         volumes=tuple(
             LostVolumeView(name=copy.name, backed_up_at=rfc3339(copy.backup.at) if copy.backup else None)
             for copy in sorted(view.volumes_on(node), key=lambda copy: copy.name)
-            if copy.since and not copy.removing
+            if copy.since and not copy.removing and not is_disposable(view, copy)
         ),
         left_behind=left_behind,
         quorum=quorum,

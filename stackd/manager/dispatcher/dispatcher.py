@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import count
 
 import msgspec
@@ -37,6 +37,7 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
+from stackd.engine.state.task_data import copies_of_service
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import reports_data
@@ -247,6 +248,7 @@ class Dispatcher:
         if any(isinstance(row, Service) and row.stop for row in changes.puts):
             for session in self._sessions.values():  # any node may keep a task of it on a disputed copy
                 session.touch_volumes()
+        self._touch_data_of(row for row in changes.puts if isinstance(row, Service))
         for table, key in changes.deletes:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
                 self._touch(node_id, TaskId(key))
@@ -270,6 +272,12 @@ class Dispatcher:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._update_node_configs(changes)
+
+    def _touch_data_of(self, services: Iterable[Service]) -> None:
+        """Flag the nodes that have data of changed services, whose settings decide whether it is disposable."""
+        for node_id in {copy.node_id for service in services for copy in copies_of_service(self._view, service)}:
+            if session := self._sessions.get(node_id):
+                session.touch_volumes()
 
     def _track_networks(self, node_id: NodeId) -> None:
         """Subscribe a node to the networks that its current session uses, if it has one."""

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from stackd.api.views import ProblemView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes, writable_mounts
 from stackd.engine.state.status import Volume
@@ -16,9 +17,10 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_arguments, is_gone, node_argument, reports_data
-from stackd.engine.state.written_directories import SHARING_HINT, Directory, is_database_directory, written_directories
+from stackd.engine.state.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import KNOW
+from stackd.spec.mount_targets import is_database_directory
 from stackd.spec.stack import TaskSpec, UpdateOrder, WhenLost
 from stackd.spec.stack.service import HostFolders
 
@@ -93,7 +95,7 @@ def _writes_of(view: View, service: Service, task: Task) -> Iterator[tuple[Direc
     name = f"{service.name}.{task.slot or node_name(view, task.node_id)}"
     for directory, mount in written_directories(service, row.spec, task.node_id):
         if is_folder(directory.name) and all(one.target != mount.target for one in status.data):
-            if not is_database_directory(row.spec, mount):
+            if not is_database_directory(row.spec.container, mount.target):
                 continue  # it may be a file
             if task.slot and status.state is TaskState.RUNNING and reports_data(view, task.node_id):
                 directory = directory._replace(node_id=NodeId(""))
@@ -117,7 +119,7 @@ def _abandoned(view: View, copy: Volume) -> Iterator[ProblemView]:
         return
     service, node = view.service_named(holder.service), view.node_statuses.get(copy.node_id)
     present = next((one for one in view.copies_of(copy.name) if one.since and holder in users_of(view, one)), None)
-    if service is None or present is None or service.settings.when_lost is WhenLost.EMPTY:
+    if service is None or present is None or service.settings.when_lost is WhenLost.EMPTY or is_disposable(view, present):
         return
     then = f"copy what you need from {copy.hostname}, then confirm the present data: {_confirmation(view, present)}"
     if holder in users_of(view, present, pinned=True):

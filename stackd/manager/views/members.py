@@ -13,7 +13,7 @@ from stackd.engine.slots.members import Members, describe_override, describe_wai
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.update_order import has_ordered_updates
-from stackd.engine.state.groups import is_guarded, peers_of
+from stackd.engine.state.groups import MEMBERS_HINT, is_exempt, is_guarded, peers_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import writable_mounts
 from stackd.engine.state.view import View
@@ -46,7 +46,7 @@ def member_problems(view: View) -> Iterator[ProblemView]:
                 kind="members",
                 subject=name,
                 what=f"tasks that must leave {name} are {describe_wait(awaited)}",
-                next=f"bring the missing member back; to risk the quorum instead, run `{command}`",
+                next=f"bring the missing member back; to risk the quorum instead, run `{command}`; {MEMBERS_HINT}",
             )
 
 
@@ -73,6 +73,8 @@ def member_warnings(before: View, after: View, changed: Sequence[str]) -> Iterat
     replaced = []
     for service in services:
         old = before.services.get(service.id)
+        if is_exempt(after, service):
+            continue
         if old is None or old.spec != service.submitted.spec:
             replaced.append(service)
             members = _unguarded_members(before, old) if old and not is_guarded(after, service) else Members()
@@ -88,6 +90,8 @@ def _unguarded_members(view: View, service: Service) -> Members:
     """Return the replicas with separate data of a service whose file doesn't ask for the rules of members."""
     is_replicated = service.settings.mode is ServiceMode.REPLICATED and service.settings.replicas > 1
     if not is_replicated or is_guarded(view, service) or not writable_mounts(spec_of(view, service.spec)):
+        return Members()
+    if is_exempt(view, service):
         return Members()
     members = read_members(view, service)
     return members if sum(bool(one.copies) for one in members.all) > 1 else Members()
@@ -126,5 +130,5 @@ def _crowded_nodes(view: View, members: Members) -> Iterator[WarningView]:
             names = ", ".join(one.name for one in members.all if any(copy.node_id == node_id for copy in one.copies))
             yield WarningView(
                 message=f"the members {names} all have their data on {node_argument(view, node_id)}",
-                hint="give each member a node of its own; `stackd volume move` moves existing data",
+                hint=f"give each member a node of its own; `stackd volume move` moves existing data; {MEMBERS_HINT}",
             )

@@ -20,7 +20,7 @@ from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
-from stackd.spec.stack.service import HostFolders, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
 from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
@@ -52,6 +52,7 @@ def read_service_extension(value: Value) -> Extension:
         progress_deadline=update.read("progress_deadline", duration, None),
         canary=update.read("canary", read_canary, None),
         group=update.read("group", Value.text, None),
+        members=update.read("members", lambda field: field.choice(tuple(Membership)), ""),
         max_crashes=update.read("max_crashes", Value.integer, None),
         unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
         run=run,
@@ -88,5 +89,6 @@ def _common(fields: Fields) -> Extension:
         when_lost=volumes.read("when_lost", lambda field: field.choice(tuple(WhenLost)), ""),
         when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),
         host_folders=volumes.read("host_folders", lambda field: field.choice(tuple(HostFolders)), ""),
+        logs_and_caches=volumes.read("logs_and_caches", lambda field: field.choice(tuple(LogsAndCaches)), ""),
         shared=volumes.read("shared", Value.boolean, None),
     )

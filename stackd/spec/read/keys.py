@@ -161,7 +161,7 @@ SERVICE_EXTENSION = _keys(
     wave=_ORDER,
 )
 
-UPDATE_EXTENSION = _keys("progress_deadline canary group max_crashes unless_data")
+UPDATE_EXTENSION = _keys("progress_deadline canary group members max_crashes unless_data")
 
 CANARY = _keys("tasks time then")
 
@@ -176,7 +176,7 @@ ROUTE = _keys(
 
 FORWARD_AUTH = _keys("url headers sign_in")
 
-VOLUMES_EXTENSION = _keys("when_lost when_missing host_folders shared")
+VOLUMES_EXTENSION = _keys("when_lost when_missing host_folders logs_and_caches shared")
 
 RUN = _keys("schedule time_zone timeout")
 

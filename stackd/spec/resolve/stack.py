@@ -158,7 +158,13 @@ class _Resolver:
         )
         settings = settings_of(service)
         settings = msgspec.structs.replace(settings, routes=self._references.route_secrets(settings.routes))
-        return ServiceSpec(name=service.name, task=task, settings=settings, compose_keys=self._compose_keys[service.name])
+        return ServiceSpec(
+            name=service.name,
+            task=task,
+            settings=settings,
+            compose_keys=self._compose_keys[service.name],
+            corrections=service.extension.corrections,
+        )
 
     # Objects
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Annotated
 
+from msgspec.structs import replace
+
 from stackd.base.levels import members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
@@ -105,6 +107,20 @@ class HostFolders(enum.StrEnum):
     SYNCED = "synced"
 
 
+class LogsAndCaches(enum.StrEnum):
+    """The content of the mounts at well-known log and cache paths: files that a task can do without, or data."""
+
+    DISPOSABLE = "disposable"
+    DATA = "data"
+
+
+class Membership(enum.StrEnum):
+    """The limit on when replicas are members: only if they write more than logs and caches, or never."""
+
+    WITH_DATA = "with-data"
+    NEVER = "never"
+
+
 class Keep(Record):
     """The retention policy for backups: the `last` N, plus the latest of each of N days, weeks and months. All zeros keeps
     everything.
@@ -194,6 +210,10 @@ class ServiceSettings(Record):
     """The settings that don't apply if nodes keep an anonymous volume for the service, such as its image's VOLUME."""
     unlimited_pids: Annotated[bool, since(8)] = False
     """`pids: -1` exempts tasks from the default process limit. Their spec has 0 for it, as in releases without that limit."""
+    logs_and_caches: Annotated[LogsAndCaches | None, since(9)] = None
+    """With None they are disposable, except for the folders that `host_folders: local` pins (`engine.state.disposable`)."""
+    members: Annotated[Membership | None, since(9)] = None
+    """With None, a group always makes members, and a slot template does so if there is data (`engine.state.groups`)."""
 
 
 class KeyEffect(enum.StrEnum):
@@ -256,3 +276,13 @@ class ServiceSpec(Record):
     compose_keys: Annotated[tuple[ComposeKey, ...], since(6)] = ()
     implied_lifecycle: Annotated[LifecycleRules | None, since(7)] = None
     """With `env_file: compose` and no dialect, the rules that the cluster applies unless the service was deployed without."""
+    corrections: Annotated[tuple[str, ...], since(9)] = ()
+    """The fields of `settings` that the `defaults` line has filled in, and that stackd 1.2 didn't have."""
+
+    def without_corrections(self, settings: ServiceSettings) -> ServiceSettings:
+        """Return the service's `settings` as stackd 1.2 would have read them from the same file."""
+        if "logs_and_caches" in self.corrections:
+            settings = replace(settings, logs_and_caches=None)
+        if "members" in self.corrections:
+            settings = replace(settings, members=None)
+        return settings

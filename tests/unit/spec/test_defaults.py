@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import SpecErrors
+from stackd.base.levels import required_level
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.partial_settings import load_valid_settings
@@ -168,3 +169,25 @@ def test_defaults_of_the_settings_are_chosen_after_the_overlay_is_merged(tmp_pat
         return {one.spec.name: one.spec.services[0].settings.update.failure_action for one in read.stacks}
 
     assert (actions("test"), actions("live")) == ({"blog": "pause", "shop": "rollback"}, {"blog": "pause", "shop": "pause"})
+
+
+@pytest.mark.parametrize(
+    ("settings", "logs_and_caches", "members"),
+    [
+        ("volumes: [/srv/logs:/var/log/nginx/]", "disposable", "with-data"),
+        ("volumes: [/cache]", None, "with-data"),
+        ("volumes: [/srv/logs:/var/log/nginx, /srv/db:/data]", "disposable", None),
+        ("volumes: [/srv/db:/data]", None, None),
+        ("volumes: [/srv/c:/cache]\nx-stackd: {volumes: {host_folders: local}, update: {group: web}}", "data", None),
+    ],
+)
+def test_the_lines_own_pin_and_group_leave_out_logs_and_caches(settings, logs_and_caches, members):
+    service = web(settings)
+    assert (service.settings.logs_and_caches, service.settings.members) == (logs_and_caches, members)
+    assert updates(service) == ("stop-first", "stop-first", "pause")
+    assert required_level(service.without_corrections(service.settings)).level == 8
+
+
+def test_keys_that_the_file_sets_are_no_corrections():
+    service = web("volumes: [/srv/c:/cache]\nx-stackd: {volumes: {logs_and_caches: disposable}, update: {members: never}}")
+    assert service.without_corrections(service.settings) == service.settings

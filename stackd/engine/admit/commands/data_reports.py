@@ -29,6 +29,7 @@ from stackd.engine.state.data_history import (
 )
 from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
 from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.stack_data import active_rehearsal
@@ -37,6 +38,7 @@ from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import NodeState, PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
+    accepting_any_disk,
     as_next_generation,
     copy_on,
     describe_dispute,
@@ -93,6 +95,8 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
             continue
         if copy.backup is not None and is_unmounted(before.filesystem, copy.filesystem):
             copy = _with_new_history(draft, copy)
+        if is_disputed(copy) and is_disposable(draft, copy):
+            copy = replace(accepting_any_disk(copy), candidacy=None)
         if _is_left_by_rehearsal(draft, copy, found):
             copy, dirty.garbage = replace(copy, discarded=True), True
             draft.event("volume.discarded", copy.name, f"a rehearsal has left this volume on {copy.hostname}")

@@ -13,6 +13,7 @@ from stackd.engine.slots.members import Member, describe_override, describe_wait
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.groups import MEMBERS_HINT
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import node_argument
@@ -36,7 +37,7 @@ def check_drain(view: View, node_id: NodeId) -> None:
             hint = (
                 f"move members to other nodes first, or stop them all: `stackd node update --availability drain --force {node}`"
             )
-            raise Refusal("node.drain.members", message, hint)
+            raise Refusal("node.drain.members", message, f"{hint}; {MEMBERS_HINT}")
 
 
 def hold_copy(draft: Draft, dirty: Dirty, given: HoldCopy) -> Applied:

@@ -24,9 +24,8 @@ from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import is_preview, source_of
-from stackd.engine.state.slot_volumes import service_volumes
+from stackd.engine.state.slot_volumes import own_anonymous_volumes, service_volumes
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_data import own_anonymous_volumes
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import begin_canary

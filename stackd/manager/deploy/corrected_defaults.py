@@ -1,0 +1,29 @@
+"""Keeps an upgrade from deploying a stack just because its `defaults` line now fills in more (design/067). No I/O."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.engine.outcome.holds import is_rejected
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.release_history import current_release, definition_of
+from stackd.engine.state.view import View
+from stackd.spec.stack import StackSpec
+
+
+def defer_corrections(view: View, stack: StackSpec, manifest: StackManifest) -> StackManifest:
+    """Return a source's stack without its `corrections` if it is deployed or held in that form, or else unchanged."""
+    if not any(service.corrections for service in stack.services):
+        return manifest
+    pairs = zip(stack.services, manifest.services, strict=True)
+    services = (replace(prepared, settings=service.without_corrections(prepared.settings)) for service, prepared in pairs)
+    earlier = replace(manifest, services=tuple(services))
+    source = view.sources.get(manifest.owner.source)
+    if source is not None and is_rejected(view, source, earlier):
+        return earlier
+    release = current_release(view, stack.name)
+    if release is None or (row := view.manifests.get(release.manifest)) is None:
+        return manifest
+    if definition_of(view, row.stack) == definition_of(view, earlier):
+        return earlier
+    return manifest

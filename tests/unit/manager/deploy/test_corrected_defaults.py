@@ -1,0 +1,70 @@
+"""A source's stack gets the keys that its `defaults` line has gained only with its next change."""
+
+from msgspec.structs import replace
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, Rejected, UpdateCluster
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, SourceKind
+from stackd.manager.deploy.staging import prepare
+from stackd.manager.sources.stack_drafts import StackDrafts
+from tests.support.builders.engine import ENDING
+from tests.support.builders.spec import load
+from tests.unit.engine.test_task_data import DataCluster
+from tests.unit.manager.deploy.test_plan import KEY
+
+
+class Upgraded(DataCluster):
+    """A cluster whose source deployed a service with a log folder at feature level 8."""
+
+    def __init__(self, **keys):
+        super().__init__(level=8)
+        self.submit(UpdateCluster(allow=("host",), principal=SYSTEM))
+        self.submit(PutSource(source=Source(name="ops", kind=SourceKind.GIT, location="/ops"), principal=SYSTEM))
+        self.commit(**keys)
+        self.submit(RaiseLevel(level=FEATURE_LEVEL))
+
+    def commit(self, image="v1", keys="", others=""):
+        web = f"web: {{image: {image}, volumes: ['/srv/logs:/var/log/nginx'], {keys}}}"
+        stack = replace(load(f"x-stackd: {{defaults: '1.2', executor: auto}}\nservices: {{{web}, {others}}}").spec, name="shop")
+        prepared = {"shop": prepare([(stack, Owner(source="ops", file="shop.yaml"))], KEY)}
+        drafted = StackDrafts(self.view, "ops", [stack], prepared, keeps_images=False, is_held=lambda _: False).changed
+        (manifest,) = drafted.manifests
+        specs = {row.digest: row.spec for row in drafted.specs}
+        reply = self.deploy(
+            *((service.name, specs[service.spec], service.settings) for service in manifest.services),
+            source="ops",
+            principal=Principal(kind=PrincipalKind.SOURCE, name="ops"),
+            objects={"networks": manifest.networks},
+        )
+        assert not isinstance(reply, Rejected), reply
+        self.rounds(15, SECOND)
+
+    def keys(self):
+        return self.service().settings.logs_and_caches, self.service().settings.members
+
+
+def test_only_a_change_of_the_stack_brings_the_corrections_and_it_replaces_no_task():
+    cluster = Upgraded()
+    (task,) = cluster.running()
+    cluster.commit()
+    assert cluster.keys() == (None, None)
+    for others in ("side: {image: side}", ""):
+        cluster.commit(others=others)
+        assert cluster.keys() == ("disposable", "with-data")
+    assert [running.id for running in cluster.running()] == [task.id]
+
+
+def test_writing_one_of_the_keys_is_a_change():
+    cluster = Upgraded()
+    cluster.commit(keys="x-stackd: {volumes: {logs_and_caches: disposable}}")
+    assert cluster.keys() == ("disposable", "with-data")
+
+
+def test_a_correction_runs_no_job_again():
+    job = {"image": ENDING, "keys": "deploy: {mode: replicated-job}"}
+    cluster = Upgraded(**job)
+    (task,) = cluster.tasks()
+    cluster.commit(**job, others="side: {image: side}")
+    assert (cluster.keys(), cluster.tasks()) == (("disposable", None), [task])
