@@ -25,7 +25,7 @@ from stackd.gitops.layout import NEEDS_INCLUDE
 from stackd.gitops.settings import load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.spec.load import LoadedDocument, load_document
-from stackd.spec.report import format_summarized
+from stackd.spec.report import format_summarized, select_for_deployment
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,10 @@ class StackLoadResult:
 
     def notes(self) -> list[str]:
         """Format the warnings and the skipped files, for a command that goes on."""
-        return [*([format_summarized(self.warnings)] if self.warnings else []), *self.skipped_lines()]
+        warnings = select_for_deployment(self.warnings)
+        if not warnings:
+            return self.skipped_lines()
+        return [format_summarized(warnings), *self.skipped_lines()]
 
     def skipped_lines(self) -> list[str]:
         return [f"skipped {path}: {self._explain(path, reason)}" for path, reason in self.skipped.items()]

@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from stackd.base.errors import Position, Problem
 
 _NUMBER_WIDTH = 4
 _WINDOW = 120
 """Number of characters of a long line to show around the error position."""
+
+_GIVEN_ONCE = ("spec.environment.secret", "spec.variable.unset")
+"""The codes whose hint is the same for each variable. Their `subject` is its name."""
 
 
 def format_problems(problems: Iterable[Problem]) -> str:
@@ -35,6 +39,33 @@ def format_summarized(problems: Iterable[Problem]) -> str:
     listed = ", ".join(name if number == 1 else f"{name} ({number})" for name, number in keys.most_common())
     line = f"warning[spec.key.ignored]: {len(harmless)} settings have no effect: {listed}; `stackd validate --all` shows where"
     return "\n".join((*(format_problem(one) for one in problems if not _is_harmless(one)), line))
+
+
+def select_for_deployment(warnings: Iterable[Problem]) -> list[Problem]:
+    """Return the warnings that are worth repeating at each deployment. `stackd validate` shows all.
+
+    Those that need no action are left out, and advice that a file gets for several values is given once.
+    """
+    groups: dict[object, list[Problem]] = {}
+    for warning in filter(_needs_action, warnings):
+        if warning.code in _GIVEN_ONCE and warning.position is not None:
+            groups.setdefault((warning.code, warning.position.file), []).append(warning)
+        else:
+            groups[warning] = [warning]
+    return [_folded(first, others) for first, *others in groups.values()]
+
+
+def _needs_action(warning: Problem) -> bool:
+    """Return False for an unused definition, and for `build`: an image that is missing gets an error of its own."""
+    is_build = warning.code == "spec.key.ignored" and warning.key.endswith(".build")
+    return not is_build and warning.code != "spec.reference.unused"
+
+
+def _folded(first: Problem, others: Sequence[Problem]) -> Problem:
+    names = dict.fromkeys(other.subject for other in others if other.subject != first.subject)
+    if not names:
+        return first
+    return replace(first, message=f"{first.message} (also {', '.join(names)})")
 
 
 def _is_harmless(problem: Problem) -> bool:

@@ -115,8 +115,8 @@ class Value:
     def key_meaning_error(self, code: str, message: str, hint: str | None = None) -> None:
         self.problems.meaning_error(code, message, (self.key or self.node).position(), hint)
 
-    def warning(self, code: str, message: str, hint: str | None = None) -> None:
-        self.problems.warning(code, message, self.position(), hint, key=self.path)
+    def warning(self, code: str, message: str, hint: str | None = None, *, subject: str = "") -> None:
+        self.problems.warning(code, message, self.position(), hint, key=self.path, subject=subject)
 
     def key_warning(self, code: str, message: str, hint: str | None = None) -> None:
         self.problems.warning(code, message, (self.key or self.node).position(), hint, key=self.path)

@@ -25,12 +25,13 @@ def read_environment(value: Value) -> dict[str, str | None]:
             continue
         if _SECRET_NAME.search(name) and _is_plain_secret(item, name):
             message = f"{item.path}: {name} looks like a secret stored in plain text"
-            item.warning(
-                "spec.environment.secret", message, f"use secrets: with {name}_FILE, or interpolate it from a variable"
-            )
+            hint = f"use secrets: with {name}_FILE, or interpolate it from a variable"
+            item.warning("spec.environment.secret", message, hint, subject=name)
         elif _ADDRESS_WITH_PASSWORD.search(item.text()):
             message = f"{item.path}: the URL in {name} contains a password in plain text"
-            item.warning("spec.environment.secret", message, "interpolate the password from a variable: ${NAME:?}")
+            item.warning(
+                "spec.environment.secret", message, "interpolate the password from a variable: ${NAME:?}", subject=name
+            )
     return value.text_pairs()
 
 

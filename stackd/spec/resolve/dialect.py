@@ -104,20 +104,34 @@ def _swarm_rules(document: StackDocument, around: LoadContext) -> Iterator[tuple
     for mount in (one for service in services for one in service.volumes):
         if mount.value.type == MountType.VOLUME and not mount.value.source:
             yield mount.path, "this volume is empty after each restart"
-    if "compose" not in posixpath.basename(around.file) or not all(_is_plain(one.deploy) for one in services):
+    is_for_compose = "compose" in posixpath.basename(around.file) and all(_is_plain(service.deploy) for service in services)
+    unmounted = document.volumes.keys() - {mount.value.source for service in services for mount in service.volumes}
+    if is_for_compose or unmounted:  # an unused volume may have been meant for the database
+        for service in services:
+            if _DATABASE.fullmatch(service.image) and all(mount.value.read_only for mount in service.volumes):
+                yield service.path, "the volumes that its image declares are empty after each restart"
+    if not is_for_compose:
         return
-    for one in services:
-        if _DATABASE.fullmatch(one.image) and all(mount.value.read_only for mount in one.volumes):
-            yield one.path, "the volumes that its image declares are empty after each restart"
-    chooses_restarts = any(one.restart for one in services)  # then a service without the key is meant to end
-    for one in services:
-        if one.healthcheck is not None and not one.healthcheck.disable:
-            yield f"{one.path}.healthcheck", "an unhealthy task is killed, and nothing reaches it before it is healthy"
-        for mount in (mount for mount in one.volumes if not _OF_THE_HOST.fullmatch(mount.value.source)):
-            if mount.value.type == MountType.BIND and isinstance(mount.node, Scalar) and not mount.value.read_only:
+    chooses_restarts = any(service.restart for service in services)  # then a service without the key is meant to end
+    for service in services:
+        if service.healthcheck is not None and not service.healthcheck.disable:
+            yield f"{service.path}.healthcheck", "an unhealthy task is killed, and nothing reaches it before it is healthy"
+        for mount in service.volumes:
+            is_created = mount.value.type == MountType.BIND and isinstance(mount.node, Scalar) and not mount.value.read_only
+            if is_created and _may_be_missing(mount.value.source, service, around):
                 yield mount.path, "a missing folder is not created"
-        if chooses_restarts and not (one.restart or one.deploy.restart_policy):
-            yield one.path, "the service is restarted whenever it exits"
+        is_server = service.ports or service.expose
+        if chooses_restarts and not (service.restart or service.deploy.restart_policy or is_server):
+            yield service.path, "the service is restarted whenever it exits"
+
+
+def _may_be_missing(source: str, service: ServiceDocument, around: LoadContext) -> bool:
+    """Return False for a path that every host has, the project, a build context, or a path in git, which becomes a volume."""
+    if not source.startswith("."):
+        return not _OF_THE_HOST.fullmatch(source)
+    if around.pack is not None:
+        return False
+    return posixpath.normpath(source) not in (".", posixpath.normpath(service.build.context))
 
 
 def _warn_of_variables(stack: str, around: LoadContext, problems: PathProblems) -> None:
