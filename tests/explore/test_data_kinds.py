@@ -58,3 +58,17 @@ def test_an_automatic_restore_brings_back_the_rows_of_an_anonymous_volume(monkey
         assert world.rows_on(after.node)[: len(saved)] == saved
         assert any(f"backup resume {world.volume}" in hint for hint in advance(hints_of(run, "backup-paused")))
         assert not run.violations
+
+
+class WithLogs(Shape):
+    """A service that also has a log folder, which the checks don't count as data."""
+
+    def services(self, release, program):
+        web = super().services(release, program)["web"]
+        return {"web": web | {"volumes": [*web.get("volumes", ()), "/srv/logs:/var/log/nginx"]}}
+
+
+def test_a_log_folder_holds_up_no_failover_release_or_drain():
+    with simulation(WithLogs("logs", dialect="compose", has_line=True), seed=1) as (run, advance):
+        advance(run.play([Step("lose-node"), Step("good"), Step("return-node"), Step("drain")]))
+        assert (len(run.serving()), run.violations) == (3, {})

@@ -137,6 +137,6 @@ def test_built_image_has_the_name_that_compose_gives_it_and_is_never_pulled():
     ],
 )
 def test_difference_from_compose_gets_a_warning_only_if_it_matters_for_the_file(dialect, services, listed, warning):
-    context = LoadContext("a/compose.yaml", "shop", DictFiles({}), {"COMPOSE_FILE": listed}, dialect=dialect)
+    context = LoadContext("a/compose.yaml", "shop", DictFiles({}, directory="/a"), {"COMPOSE_FILE": listed}, dialect=dialect)
     loaded = load_stack(f"services: {{{services}}}".encode(), context, [FileText(b"name: shop", "a/prod.yaml")])
     assert [warning in one.message for one in loaded.warnings] == ([True] if warning else [])
