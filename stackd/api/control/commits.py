@@ -50,7 +50,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
 
     - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
     - `services`: their services that have not converged.
-    - `evidence`: the tasks that made it fail.
+    - `evidence`: the tasks that made it fail. `failed_stack` has them, and may belong to a source that this one follows.
     """
 
     commit: str
@@ -60,6 +60,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     stacks: tuple[str, ...] | None = None
     services: tuple[str, ...] = ()
     evidence: tuple[EvidenceView, ...] = ()
+    failed_stack: str = ""
 
 
 _STACKS_OF_SOURCE = Scope(lambda request: Targets(shared_sources=(request.source,), stacks=request.stacks))

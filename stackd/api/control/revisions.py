@@ -86,6 +86,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     phases: tuple[PhaseView, ...] = ()
     snapshots: tuple[SavedVolumeView, ...] = ()
     changed: tuple[str, ...] | None = None
+    rolled_back_by: str = ""
+    """The principal that has rolled it back after it had ended with `result`."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -85,7 +85,7 @@ class CommitWait:
         if result.state in _UNFINISHED:
             error = RolloutTimedOut("cli.wait.timeout", f"timed out; {self.describe()}", hint=_HINT)
         else:
-            subject = result.stacks[0] if result.stacks else result.commit[:12]
+            subject = result.failed_stack or next(iter(result.stacks or ()), result.commit[:12])
             error = result_error(
                 STORED_RESULTS.get(result.state, RolloutResult.FAILED), message, f"run `stackd history {subject}` for details"
             )

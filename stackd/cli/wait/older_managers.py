@@ -1,10 +1,11 @@
-"""The client's own verdict on a service, for clusters below feature level 7, which store no outcomes. No I/O."""
+"""The client's own verdicts, for older managers that report no outcome of a service or no result of a commit. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from stackd.api.views import ServiceView
+from stackd.api.control.commits import CommitResultView, CommitState
+from stackd.api.views import ServiceView, SourceView
 from stackd.base.waiting import AFTER_FAULT
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, converged_verdict, waiting_verdict
 
@@ -58,3 +59,11 @@ def with_failed_dependents(evaluated: list[Verdict], services: Mapping[str, Serv
                 by_name[dependent.name] = Verdict(dependent.name, RolloutResult.FAILED, f"waits for {name}, which has failed")
                 failed.append(dependent.name)
     return list(by_name.values())
+
+
+def infer_commit_result(source: SourceView) -> CommitResultView:
+    """Judge a source's newest commit by the source's state, which is that of an earlier commit after a rollback."""
+    if source.hold is not None and source.hold.commit == source.seen:
+        return CommitResultView(commit=source.seen, state=CommitState.ROLLED_BACK, message=f"rolled back to {source.label[:8]}")
+    state = CommitState(source.state or CommitState.PENDING)
+    return CommitResultView(commit=source.label, state=state, message=state.replace("_", " "))

@@ -1,4 +1,4 @@
-"""Waits until the commits of git sources are deployed, and reports the same result as `stackd history`."""
+"""Waits until the commits of git sources are deployed, and all their services work."""
 
 from __future__ import annotations
 
@@ -6,16 +6,19 @@ from collections.abc import Generator, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 
-from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView
+from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
+from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.results import STORED_RESULTS, result_error
 from stackd.cli.wait.rollout import rollout_reports
-from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, refusals_of, rollouts_of
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT
 
@@ -113,24 +116,30 @@ def _has_gone_back(service: ServiceView) -> bool:
 
 
 def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
-    """Raise the error that matches the recorded result of a git source's commit, if its deployment has ended without
-    converging.
-
-    After a rollback, the source's state is that of the earlier commit, so the result is looked up in the history.
-    """
-    commit, result, back = source.label, source.state, ""
-    if result == "converged" and source.hold is None and not source.held_stacks:
+    """Raise the error that `sync --commit` would, if a source's newest commit was deployed and has not converged."""
+    if not source.seen:
         return
-    history = daemon.call(HISTORY, HistoryRequest(source=source.name)).items
-    if source.hold is not None and source.hold.commit == source.seen:
-        commit, back = source.seen, f", and the source was reverted to {source.label[:_COMMIT]}"
-        is_automatic = source.hold.principal.startswith("system:")
-        result = "rolled_back" if is_automatic else next((one.result for one in history if one.commit == commit), "")
-    elif source.held_stacks and history and history[0].back_from == source.seen and history[0].principal.startswith("system:"):
-        result = "rolled_back"
-    subject, hint = f"source {source.name}: {commit[:_COMMIT]}", f"run `stackd history {commit[:_COMMIT]}` for details"
-    ending = {"rolled_back": "was rolled back", "failed": "has failed", "superseded": "was superseded before it converged"}
-    if result in ending:
-        error = result_error(STORED_RESULTS[result], f"{subject} {ending[result]}{back}", hint)
-        error.evidence = next((one.evidence for one in history if one.commit == commit and one.evidence), ())
-        raise error
+    result = newest_result(daemon, source)
+    ending = STORED_RESULTS.get(result.state)
+    if ending is None or ending is RolloutResult.CONVERGED:
+        return
+    if any(wait.trial and wait.stack in (result.stacks or (wait.stack,)) for wait in source.waits):
+        return  # the command reports that the stack waits for its promotion
+    commit = result.commit[:_COMMIT]
+    hint = f"run `stackd history {result.failed_stack or commit}` for details"
+    error = result_error(ending, f"source {source.name}: {commit}: {result.message}", hint)
+    error.evidence = result.evidence
+    raise error
+
+
+def newest_result(daemon: Daemon, source: SourceView, stacks: tuple[str, ...] = ()) -> CommitResultView:
+    """Ask for the result of the last commit that a source has seen, or of some `stacks` in it."""
+    commit = source.seen if source.kind == "git" else ""
+    try:
+        return daemon.call(
+            COMMIT_RESULT, CommitResultRequest(source=source.name, commit=commit, newest=source.seen, stacks=stacks)
+        )
+    except StackdError as error:
+        if error.code not in ("api.method.unknown", "source.git.needed"):  # 1.0 has no results, and 1.1 none for directories
+            raise
+    return infer_commit_result(source)

@@ -36,6 +36,7 @@ from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.views.results import deployment_result
 from stackd.manager.views.urls import url_views
 from stackd.spec.digest import spec_digest
 
@@ -114,7 +115,7 @@ class ServiceHandlers:
 
     def _results(self, request: control.ListRequest) -> dict[str, str]:
         revisions = filter(None, map(self._view.revisions.get, request.revisions))
-        return {row.id: row.state.value for row in revisions if row.has_outcomes}
+        return {row.id: deployment_result(self._view, row).state.value for row in revisions if row.has_outcomes}
 
     def _select(self, request: control.ListRequest) -> list[Service]:
         if request.service:

@@ -26,12 +26,12 @@ from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.commits import (
     UNSUCCESSFUL,
     Focus,
-    changed_stacks,
     commit_result,
     current_commits,
     newest_commit,
     source_chain,
 )
+from stackd.manager.views.results import changed_stacks
 
 SEARCHES_KEPT = 100
 """Number of searches in git that are remembered, because each waiting client repeats its request."""
@@ -67,6 +67,8 @@ class CommitHandlers:
         if caller.limit is None:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
+        if not caller.limit.covers(result.failed_stack):
+            result = replace(result, failed_stack="")
         evidence = tuple(one for one in result.evidence if access.owns_name(one.task))
         return replace(result, evidence=evidence, services=tuple(filter(access.owns_service, result.services)))
 

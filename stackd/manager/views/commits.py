@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
-from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
 from stackd.engine.state.model import Revision, Source
@@ -21,12 +20,13 @@ from stackd.engine.state.promotion import promotion_of, revisions_of
 from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.releases import Release
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
+from stackd.engine.state.values import TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.promotion import promotion_view
+from stackd.manager.views.results import changed_stacks, deployment_result
 from stackd.manager.views.revisions import evidence_view
-from stackd.manager.views.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result
+from stackd.manager.views.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result, worst_finding
 
 UNSUCCESSFUL = (CommitState.REFUSED, CommitState.FAILED, CommitState.ROLLED_BACK)
 
@@ -37,18 +37,6 @@ _NO_FAULT_OF_THE_COMMIT = (
     "source.elsewhere",
     "source.failed",
     "source.suspended",
-)
-
-_WORST_FIRST = (
-    CommitState.ROLLED_BACK,
-    CommitState.FAILED,
-    CommitState.ROLLING,
-    CommitState.PAUSED,
-    CommitState.REFUSED,
-    CommitState.PENDING,
-    CommitState.BLOCKED,
-    CommitState.SUPERSEDED,
-    CommitState.CONVERGED,
 )
 
 _AWAITED = {WaitReason.APPROVAL: APPROVAL, WaitReason.WINDOW: WINDOW}
@@ -83,22 +71,8 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         stacks=tuple(sorted(judged.stacks)),
         services=found.services,
         evidence=tuple(evidence_view(view, one) for one in found.evidence),
+        failed_stack=found.release.stack if found.release is not None else "",
     )
-
-
-def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
-    """Return the stacks that a commit changes compared with the source's commit before it, deployed or not, as far as known."""
-    own = [row for row in revisions_of(view, source.name) if row.label == commit and not (row.back_from or row.is_partial)]
-    status, upstream = view.source_statuses.get(source.name), view.sources.get(source.after)
-    deferred = next((one for one in (status.deferred if status else ()) if one.commit == commit), None)
-    if any(row.changed is None for row in own):
-        return set()
-    if not own and deferred is None and upstream is not None:
-        return {name.removesuffix(upstream.suffix) + source.suffix for name in changed_stacks(view, upstream, commit)}
-    deployed = {name for row in own for name in affected_stacks(view, row)}
-    if deferred is None:
-        return deployed.union(*(row.left for row in own if not row.is_hotfix))
-    return deployed.union(deferred.stacks).difference(deferred.inherited)
 
 
 def source_chain(view: View, source: Source) -> list[Source]:
@@ -144,28 +118,32 @@ class _Commit:
         self.stacks = focus.stacks or frozenset(changed_stacks(view, source, commit))
 
     def result(self) -> Finding:
-        own = [row for row in self._history if row.label == self._commit]
-        if not own:
-            found = self._undeployed()
-        elif self.stacks:
-            found = self._of_stacks(next((row for row in reversed(own) if not row.back_from), own[-1]))
-        else:
-            found = self._of_source(own[-1])
+        found = self._find()
         if found.state is CommitState.PENDING and self._source.suspension is not None:
             return Finding(CommitState.BLOCKED, RESUMPTION.describe("the commit", self._source.name))
         return found
 
-    def _of_source(self, own: Revision) -> Finding:
-        if rolled_back := self._rolled_back(own):
+    def _find(self) -> Finding:
+        own = [row for row in self._history if row.label == self._commit]
+        if not own:
+            return self._undeployed()
+        deployed = next((row for row in reversed(own) if not row.back_from), own[-1])
+        if self.stacks:
+            return self._of_stacks(deployed)
+        return self._of_source(deployed, own[-1])
+
+    def _of_source(self, deployed: Revision, latest: Revision) -> Finding:
+        """Return the result of a commit that changed no stack. `latest` may be a rollback that has returned to it."""
+        if rolled_back := self._rolled_back(latest):
             return rolled_back
-        if own.state is RevisionState.ROLLING:
-            return progress(self._view, own.stacks)
-        if own.state is not RevisionState.CONVERGED:
-            return Finding(CommitState(own.state.value), own.message, own.evidence)
-        held = [
-            stack_result(self._view, one, own, as_it_runs=False) for one in release_histories(self._view, own.held).values()
-        ]
-        return _worst([*held, self._deferred(own) or Finding(CommitState.CONVERGED, own.message)])
+        found = deployment_result(self._view, latest)
+        if found.state is CommitState.CONVERGED and set(deployed.held).intersection(latest.held):
+            found = deployment_result(self._view, deployed)
+        if found.state is CommitState.ROLLING:
+            return progress(self._view, self.stacks or latest.stacks)
+        if found.state is CommitState.CONVERGED:
+            return self._deferred(latest) or found
+        return found
 
     def _of_stacks(self, own: Revision) -> Finding:
         """Combine the results of `stacks`, as the revision `own` has deployed them."""
@@ -177,7 +155,7 @@ class _Commit:
         results += found.values()
         if len(deployed) < len(self.stacks):
             results.append(self._deferred(own) or self._of_absent(self.stacks - deployed, own))
-        return _worst(results)
+        return worst_finding(results)
 
     def _of_stack(self, name: str, history: list[Release], own: Revision) -> Finding:
         is_released = any(one.label == self._commit for one in history)
@@ -185,7 +163,7 @@ class _Commit:
         found = stack_result(self._view, history, own, as_it_runs=is_asked or not is_released)
         if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):
             cause = f": {found.message}" if found.state in UNSUCCESSFUL else ""
-            return Finding(CommitState.ROLLED_BACK, f"a rollback has removed {name}{cause}", found.evidence)
+            return found._replace(state=CommitState.ROLLED_BACK, message=f"a rollback has removed {name}{cause}", services=())
         return found
 
     def _of_absent(self, stacks: frozenset[str], own: Revision) -> Finding:
@@ -313,8 +291,3 @@ class _Commit:
             return there._replace(message=f"not promoted from {upstream.name}: {there.message}")
         state = CommitState.BLOCKED if there.state in (CommitState.BLOCKED, CommitState.PAUSED) else CommitState.PENDING
         return there._replace(state=state, message=f"waiting for {upstream.name}: {there.message}")
-
-
-def _worst(findings: Iterable[Finding]) -> Finding:
-    """Return the finding that decides. Of several stacks that were reverted together, it is the one that had failed."""
-    return min(findings, key=lambda one: (_WORST_FIRST.index(one.state), not one.evidence))

@@ -22,6 +22,7 @@ from stackd.manager.views.hints import retry_command
 from stackd.manager.views.problems import ACT, COMMIT_DIGITS, KNOW
 from stackd.manager.views.restores import saved_view
 from stackd.manager.views.revisions import revision_view
+from stackd.manager.views.stack_results import rollback_of
 
 
 def release_views(view: View, stack: str) -> tuple[StackReleaseView, ...]:
@@ -58,6 +59,8 @@ def release_view(view: View, history: Sequence[Release], release: Release) -> St
         is_held=hold is not None and hold.release == release.number,
         restores=release.restores,
     )
+    if (rollback := rollback_of(history, release)) is not None:
+        shown = replace(shown, rolled_back_by=str(rollback.principal))
     before = [one for one in history if one.number < release.number][-1:]
     services = {view.full_service_name(stack, name) for one in (*before, release) for name in release_images(view, one)}
     return _with_details(view, shown, services)

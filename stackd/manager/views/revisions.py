@@ -16,6 +16,7 @@ from stackd.engine.state.values import Change, FailureEvidence, RevisionState, S
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.restores import snapshots_before
+from stackd.manager.views.results import deployment_result, rolled_back_by
 
 
 def history(
@@ -75,17 +76,19 @@ def _passed_view(source: str, one: SkippedCommit) -> RevisionView:
     )
 
 
-def _message(view: View, revision: Revision) -> str:
-    """Return the status message of a deployment: its result or, while it rolls out, what one of its services is waiting for."""
+def _describe_wait(view: View, revision: Revision) -> str:
+    """Return what one of the services of an unfinished deployment is waiting for, or ""."""
     if revision.state is not RevisionState.ROLLING:
-        return revision.message
-    rows = (view.services.get(service) for service in revision.services)
-    waiting = (f"{row.name} {found[0].why}" for row in rows if row is not None and (found := update_blockers(view, row)))
-    return next(waiting, revision.message)
+        return ""
+    for service in filter(None, map(view.services.get, revision.services)):
+        if blockers := update_blockers(view, service):
+            return f"{service.name} {blockers[0].why}"
+    return ""
 
 
 def revision_view(view: View, revision: Revision) -> RevisionView:
     over = revision.finished_at
+    result = deployment_result(view, revision)
     return RevisionView(
         id=revision.id,
         commit=revision.label,
@@ -96,8 +99,9 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         deployed_at=rfc3339(revision.created_at),
         finished_at=rfc3339(over),
         duration_seconds=round((over - revision.created_at) / SECOND, 1) if over else None,
-        result=revision.state.value,
-        message=_message(view, revision),
+        result=result.state.value,
+        message=_describe_wait(view, revision) or result.message,
+        rolled_back_by=rolled_back_by(view, revision),
         stacks=revision.stacks,
         changes=tuple(map(_change_view, revision.changes)),
         more_changes=revision.unlisted,
@@ -108,7 +112,7 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         left=revision.left,
         changed=revision.changed,
         phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),
-        evidence=tuple(evidence_view(view, one) for one in revision.evidence),
+        evidence=tuple(evidence_view(view, one) for one in result.evidence),
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from stackd.api.control.commits import CommitState
+from stackd.base.time import Instant
 from stackd.engine.outcome.revision_results import release_result
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.canary import CanaryPhase
@@ -17,16 +18,37 @@ from stackd.engine.state.view import View
 
 
 class Finding(NamedTuple):
-    """The state of a commit, or of its part in one stack. `services` are those that haven't converged."""
+    """The state of a commit, or of its part in one stack. `services` are those that haven't converged. `release` is the
+    one that has failed or was rolled back, and `ended_at` is when.
+    """
 
     state: CommitState
     message: str
     evidence: tuple[FailureEvidence, ...] = ()
     services: tuple[str, ...] = ()
+    release: Release | None = None
+    ended_at: Instant = Instant(0)
 
 
 CONVERGED = Finding(CommitState.CONVERGED, "all services have converged")
 OVERTAKEN = Finding(CommitState.SUPERSEDED, "superseded by a newer commit")
+
+_WORST_FIRST = (
+    CommitState.ROLLED_BACK,
+    CommitState.FAILED,
+    CommitState.ROLLING,
+    CommitState.PAUSED,
+    CommitState.REFUSED,
+    CommitState.PENDING,
+    CommitState.BLOCKED,
+    CommitState.SUPERSEDED,
+    CommitState.CONVERGED,
+)
+
+
+def worst_finding(findings: Iterable[Finding]) -> Finding:
+    """Return the finding that decides. Of several stacks that were reverted together, it is the one that had failed."""
+    return min(findings, key=lambda found: (_WORST_FIRST.index(found.state), not found.evidence))
 
 
 def stack_result(view: View, history: Sequence[Release], revision: Revision, *, as_it_runs: bool) -> Finding:
@@ -39,7 +61,7 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
         message = f"rolled back to {rollback.label[:8]} in {wanted.stack}{f': {cause.message}' if cause else ''}"
-        return Finding(CommitState.ROLLED_BACK, message, _evidence(view, wanted))
+        return Finding(CommitState.ROLLED_BACK, message, _evidence(view, wanted), release=wanted, ended_at=rollback.created_at)
     if as_it_runs and not wanted.replaced_at and state is not RevisionState.ROLLED_BACK:
         present = release_result(view, wanted)
         state, cause = present.state, present.cause
@@ -51,7 +73,16 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
         return progress(view, (wanted.stack,))
     failing = (cause.service,) if cause is not None and not wanted.replaced_at else ()
     message = cause.message if cause is not None else f"{wanted.stack} did not converge"
-    return Finding(CommitState(state.value), message, _evidence(view, wanted), failing)
+    found = Finding(CommitState(state.value), message, _evidence(view, wanted), failing, wanted)
+    if wanted.has_worked:
+        return found  # it has stopped working since, at a time that isn't stored
+    return found._replace(ended_at=wanted.finished_at)
+
+
+def rollback_of(history: Sequence[Release], release: Release) -> Release | None:
+    """Return the rollback that took a stack from `release`, or from one of its successors, to a release before it."""
+    origin = release.restores or release.number
+    return next((later for later in history if later.number > release.number and 0 < later.restores < origin), None)
 
 
 def _trace(history: Sequence[Release], revision: Revision) -> tuple[Release | None, Release | None]:

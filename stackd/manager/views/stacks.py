@@ -22,6 +22,7 @@ from stackd.manager.views.drift import has_left_definition, rollback_cause
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.restores import rehearsal_view
+from stackd.manager.views.results import deployment_result
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
@@ -114,7 +115,8 @@ def source_view(
     if source.hold is not None or (latest is not None and latest.is_partial):  # a rollback, which no poll has reported
         revision = latest
     stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
-    standing = _source_state(source, status, revision, [stack.health for stack in stacks])
+    result = deployment_result(view, revision).state.value if revision is not None else ""
+    standing = _source_state(source, status, result, [stack.health for stack in stacks])
     return SourceView(
         name=source.name,
         kind=source.kind.value,
@@ -123,7 +125,7 @@ def source_view(
         path=source.path,
         revision=revision.id if revision else "",
         label=revision.label if revision else "",
-        state=revision.state.value if revision else "",
+        state=result,
         seen=status.seen if status else "",
         seen_at=rfc3339(looked_at or (status.at if status else Instant(0))),
         error=status.error if status else "",
@@ -196,7 +198,7 @@ def _suspension_view(suspension: Suspension) -> SuspensionView:
     )
 
 
-def _source_state(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
+def _source_state(source: Source, status: SourceStatus | None, result: str, healths: list[str]) -> str:
     """Return the one-word state shown for a git repository that the cluster deploys from, such as "suspended" or "error". It
     also reflects its stacks' `healths`, because they may have degraded since the last deployment converged.
     """
@@ -210,10 +212,10 @@ def _source_state(source: Source, status: SourceStatus | None, revision: Revisio
         return "awaiting-approval"
     if status is not None and status.held_prune:
         return "held-back"
-    if revision is None:
+    if not result:
         return "waiting" if status is not None and status.waits else ""
-    if revision.state is not RevisionState.CONVERGED:
-        return revision.state.value
+    if result != RevisionState.CONVERGED:
+        return result
     if (health := worst_health(healths)) != "healthy":
         return health
-    return "waiting" if status is not None and status.waits else revision.state.value
+    return "waiting" if status is not None and status.waits else result

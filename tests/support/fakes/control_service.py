@@ -26,6 +26,7 @@ from stackd.api.cluster import (
     UnlockKeyResponse,
     Users,
 )
+from stackd.api.control.commits import COMMIT_RESULT
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
 from stackd.api.control.service import (
@@ -567,7 +568,7 @@ class MemoryDaemon:
             raise self.failure
         if method in self.handlers:
             return self.handlers[method](request)
-        if method in PLAN_METHODS:
+        if method in (*PLAN_METHODS, COMMIT_RESULT):
             raise NotFound("api.method.unknown", f"unknown method {method.name}")
         return self.local_node if method.response is LocalNodeView else Empty()
 

@@ -100,7 +100,7 @@ def _release_table(releases: Sequence[StackReleaseView], now: Instant, *, wide: 
             f"{one.number}{' (current)' if one.is_current else ' (waiting)' if one.is_held else ''}",
             one.commit[:_REVISION],
             ago(one.deployed_at, now),
-            one.result.replace("_", " "),
+            _result(one),
             images(one),
             truncate(f"(rollback to {one.restores}) {one.subject}" if one.restores else one.subject, _SUBJECT),
             *((one.source, one.author, describe_principal(one.principal), _duration(one)) if wide else ()),
@@ -129,7 +129,7 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
             one.commit[:_REVISION],
             one.source,
             ago(one.deployed_at, now),
-            one.result.replace("_", " "),
+            _result(one),
             _duration(one),
             one.author,
             truncate(_subject(one), _SUBJECT) + _earlier_commits_suffix(others[one.commit]),
@@ -140,6 +140,13 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
     ]
     headers = ("REVISION", "SOURCE", "DEPLOYED", "RESULT", "TOOK", "AUTHOR", "SUBJECT")
     return table((*headers, "APPROVED BY", "STACKS") if wide else headers, rows)
+
+
+def _result(revision: RevisionView) -> str:
+    result = revision.result.replace("_", " ")
+    if revision.rolled_back_by and revision.result != "rolled_back":
+        return f"{result}, then rolled back"
+    return result
 
 
 def _subject(revision: RevisionView) -> str:
@@ -171,7 +178,7 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
         "Rollback of": revision.back_from,
         "Approved by": revision.approved_by,
         "Not deployed": ", ".join(revision.left),
-        "Result": revision.result.replace("_", " "),
+        "Result": _result(revision),
         "Took": _duration(revision),
         "Spent on": ", ".join(f"{one.name} {one.seconds:g} s" for one in revision.phases if one.seconds),
         "Message": revision.message,

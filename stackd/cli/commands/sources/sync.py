@@ -182,7 +182,11 @@ def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest,
 def _describe_source(source: SourceView) -> str:
     if not source.label:
         return f"Nothing is deployed from {source.name}."
-    return f"Converged on {source.name}: {source.label[:_REVISION]}: {count(len(source.stacks), 'stack')}."
+    converged = set(source.stacks).difference(source.held_stacks)
+    line = f"Converged on {source.name}: {source.label[:_REVISION]}: {count(len(converged), 'stack')}."
+    if source.held_stacks:
+        return f"{line} Still rolled back: {', '.join(source.held_stacks)}."
+    return line
 
 
 def _check_synced(source: SourceView) -> None:

@@ -4,7 +4,7 @@ import { actionButton } from './actions.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
-import { ago, authorOf, badge, clock, duration, plural, principalName, serviceLink, shortHash, showAllButton, table, withCode } from './format.js';
+import { ago, authorOf, badge, clock, duration, plural, principalName, resultBadge, serviceLink, shortHash, showAllButton, table, withCode } from './format.js';
 import { deploymentLink, forgeLink } from './links.js';
 import { field } from './problems.js';
 import { loaded } from './requests.js';
@@ -35,7 +35,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       'header.title',
       { key: 'title' },
       h('h1', {}, revision.subject || `Deployment ${shortHash(revision.commit)}`),
-      badge(revision.result),
+      resultBadge(revision),
       h('p.actions', {}, approve, canReturn && actionButton('revision', { source: name, commit: revision.commit, id: revision.id }, 'Roll back to this…')),
     ),
     h(

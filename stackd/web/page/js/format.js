@@ -101,6 +101,10 @@ export const STATUS_CLASS = {
 
 export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
 
+/** Render how a deployment or release has ended, and whether it was rolled back afterwards. */
+export const resultBadge = ({ result, rolled_back_by: by }) =>
+  by && result !== 'rolled_back' ? labelled('warn', `${result}, then rolled back`) : badge(result);
+
 /** Render a short text with the icon of its status. */
 export const labelled = (status, ...text) => h('span.labelled', {}, icon(status), h('span', {}, text));
 

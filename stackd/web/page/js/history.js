@@ -6,7 +6,7 @@ import { filterMenus, sourcePasses } from './filters.js';
 import { deploymentLink } from './links.js';
 import { field } from './problems.js';
 import { state } from './store.js';
-import { ago, authorOf, badge, duration, shortHash } from './format.js';
+import { ago, authorOf, duration, resultBadge, shortHash } from './format.js';
 
 export function historyView(ui) {
   const revisions = [...state.revisions.values()]
@@ -63,7 +63,7 @@ export function historyView(ui) {
                   h(
                     'p',
                     {},
-                    badge(revision.result),
+                    resultBadge(revision),
                     revision.duration_seconds != null && h('span.muted', {}, ` in ${duration(revision.duration_seconds)}`),
                   ),
                   h('p.muted', {}, revision.message),

@@ -2,7 +2,7 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
-import { ago, authorOf, badge, imageTags, labelled, showAllButton, table } from './format.js';
+import { ago, authorOf, imageTags, labelled, resultBadge, showAllButton, table } from './format.js';
 import { deploymentLink } from './links.js';
 import { loaded } from './requests.js';
 import { state } from './store.js';
@@ -19,7 +19,7 @@ export function releasesSection(ui, stack, services) {
     String(release.number),
     imageTags(changedFirst(release, items[at + 1])),
     h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at))),
-    h('div', {}, badge(release.result), release.is_held && labelled('warn', 'waiting for its files to change')),
+    h('div', {}, resultBadge(release), release.is_held && labelled('warn', 'waiting for its files to change')),
     [release.is_current && h('b', {}, 'Current '), (release.is_held || !release.is_current) && release.kept && returnButton(stack, release)],
   ];
   return h(

@@ -126,7 +126,7 @@ def test_rollback_that_holds_is_no_success_until_it_is_retried(tell):
             await team.wait(commit, code)
         await team.wait(later, 6, "--stack shop")
         await team.run("sync main --wait", 6, CI)
-        assert "stackd rollback shop --to 2" in await team.run("sync main --wait", 0)
+        await team.run("sync main --wait", 6)
         await team.run("rollback shop --to 2 --yes", 0)
         for commit in (ours, readme):
             await team.wait(commit, 0, user=CI)

@@ -153,7 +153,7 @@ def test_sync_with_wait_waits_for_the_services_deployed_from_git_and_reports_fai
     stackd.control.pushed = [(running,)]
     done = stackd("sync", "main", "--wait")
     assert done.code == 6
-    assert "source main: 8c0d2e1f9a7b was rolled back" in done.err
+    assert "source main: 8c0d2e1f9a7b: rolled back" in done.err
 
     wait = WaitView(stack="blog", reason="window", since=None, until=None)
     stackd.control.state = a_status(sources=(a_source(waits=(wait,)),))

@@ -139,17 +139,17 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> 
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
     ended = stackd("sync", "--wait")
     assert ended.code == 6, "the commit was reverted before the wait began"
-    assert "bad was rolled back, and the source was reverted to good" in ended.err
+    assert "bad: rolled back to good" in ended.err
     assert "running  rolled back\n" in ended.err
 
 
-@pytest.mark.parametrize(("result", "code"), [("failed", 5), ("converged", 0)])
-def test_sync_wait_after_a_manual_rollback_reports_the_result_of_the_newest_commit(stackd: CliRunner, result, code) -> None:
+@pytest.mark.parametrize("result", ["failed", "converged"])
+def test_sync_wait_after_a_manual_rollback_of_the_newest_commit_exits_with_6(stackd: CliRunner, result) -> None:
     hold = HoldView(commit="new", principal="local-user:ann", at=None)
     stackd.control.state = a_status(sources=(a_source(seen="new", label="old", hold=hold),))
     stackd.control.revision_list = (a_revision(commit="old", back_from="new"), a_revision(commit="new", result=result))
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
-    assert stackd("sync", "--wait").code == code
+    assert stackd("sync", "--wait").code == 6
 
 
 def test_sync_fails_if_the_source_has_an_error(stackd: CliRunner) -> None:

@@ -1,0 +1,54 @@
+"""Exit codes, the history, the status and the commit status report the same result."""
+
+import pytest
+
+from stackd.manager.notify.pending import statuses_due
+from tests.support.builders.planned_source import app
+from tests.support.builders.team import ROLLS_BACK
+
+
+async def assert_result(team, commit, result):
+    code, outcome = {"converged": (0, "DONE"), "failed": (5, "FAILED"), "rolled_back": (6, "FAILED")}[result]
+    await team.wait(commit, code)
+    assert (await team.read(f"history {commit}"))["result"] == result
+    assert (await team.read("status"))["sources"][0]["state"] == result
+    view = team.manager.view
+    assert [status.outcome.name for status, _ in statuses_due(view, view.sources.get("main"), (), view.now)] == [outcome]
+
+
+@pytest.mark.parametrize(
+    ("settings", "release", "command"),
+    [
+        ("", app("app:2"), "rollback shop --yes"),
+        ("", app("bad", ROLLS_BACK), "status"),
+        ("on_failure: revert", app("bad"), "status"),
+    ],
+    ids=["person", "failure_action", "revert"],
+)
+def test_rollback_that_holds_counts_only_for_a_commit_that_concerns_no_stack(tell, settings, release, command):
+    async def story(team):
+        await team.push(shop=release)
+        await team.run(command, 0)
+        await team.run("sync main --wait", 6)
+        readme = await team.push()
+        await assert_result(team, readme, "rolled_back")
+        await team.run("sync main --wait", 6)
+        await assert_result(team, await team.push(blog=app("app:2")), "converged")
+        assert "Still rolled back: shop" in await team.run("sync main --wait", 0)
+        await team.push(shop=app())
+        await assert_result(team, await team.push(), "converged")
+        assert (await team.read(f"history {readme}"))["result"] == "rolled_back"
+
+    tell(story, settings)
+
+
+def test_history_marks_only_the_release_that_was_rolled_back(tell):
+    async def story(team):
+        rejected = await team.push(shop=app("app:2"))
+        await team.push(blog=app("app:2"))
+        await team.run("rollback shop --yes", 0)
+        for command in ("history", "history shop"):
+            (line,) = (line for line in (await team.run(command)).splitlines() if "converged, then rolled back" in line)
+            assert rejected[:12] in line
+
+    tell(story)
