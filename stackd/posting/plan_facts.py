@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from stackd.api.views import EntryPlanView, ServicePlanView
+import msgspec
+
+from stackd.api.views import ChangeView, EntryPlanView, ServicePlanView
+from stackd.base.control_characters import escape_line
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
+from stackd.spec.entry_changes import EntryChange, data_changes
 
 
 def rollout_notes(service: ServicePlanView) -> list[str]:
@@ -36,6 +40,24 @@ def entry_lines(entries: Iterable[EntryPlanView]) -> Iterator[str]:
     for entry in entries:
         sign = {"create": "+", "remove": "-"}.get(entry.action, "~")
         yield f"{sign} {entry.action} {entry.path}" + (f"  ({CLUSTER_FILE}:{entry.line})" if entry.line else "")
-        for one in entry.changes:
-            values = one.after if entry.action == "create" else f"{one.before} -> {one.after}"
-            yield f"    {one.field}: {values}" if one.field else f"    {values}"
+        for change in entry.changes:
+            if entry.action == "create":
+                yield _keyed(change.field, change.after)
+                continue
+            for item in _items(change):
+                yield _keyed(".".join(filter(None, (change.field, *item.path))), f"{item.before} -> {item.after}")
+
+
+def _keyed(key: str, values: str) -> str:
+    return escape_line(f"    {key}: {values}" if key else f"    {values}")
+
+
+def _items(change: ChangeView) -> list[EntryChange]:
+    """Split the change of a cluster file's list or map, whose values are JSON, into its entries."""
+    whole = [EntryChange((), change.before, change.after)]
+    try:
+        old = msgspec.json.decode(change.before, type=list | dict)
+        new = msgspec.json.decode(change.after, type=list | dict)
+    except msgspec.DecodeError:
+        return whole
+    return list(data_changes("", old, new)) or whole

@@ -6,9 +6,7 @@ is shown only if stack files reproduce it (`hide_values`), and then the variable
 
 from __future__ import annotations
 
-import typing
-from collections.abc import Callable, Container, Iterable, Iterator
-from functools import cache
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -16,12 +14,10 @@ from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
-from stackd.base.records import Pairs
-from stackd.spec.changes import as_json
-from stackd.spec.redact import HIDDEN
-from stackd.spec.stack import ServiceSettings, StackSpec, TaskSpec
-
-_HIDDEN_NEW = "(hidden, new)"
+from stackd.spec.changes import as_json, declared_field
+from stackd.spec.entry_changes import ABSENT
+from stackd.spec.redact import HIDDEN, HIDDEN_NEW
+from stackd.spec.stack import StackSpec
 
 _OPTIONS = frozenset({"options", "driver_options"})
 """Spec fields whose values are always hidden, because drivers take passwords there."""
@@ -29,7 +25,7 @@ _OPTIONS = frozenset({"options", "driver_options"})
 _NAMES = frozenset({"image", "digest", "source", "target", "network", "host", "service", "protocol", "mode", "type", "tls"})
 """Spec fields that name an object or a choice. Their old values are shown, or a plan couldn't say what it removes."""
 
-_IDENTIFIERS = frozenset({"action", "name", "stack", "task", "code", "key", "file", "digest", "commit", "changes"})
+_IDENTIFIERS = frozenset({"action", "name", "stack", "task", "code", "key", "file", "digest", "commit", "changes", "entries"})
 """Fields of a plan's views that are not messages."""
 
 
@@ -65,15 +61,38 @@ def mask_variables(plan: PlanView, variables: Iterable[tuple[str, str]]) -> Plan
     mask = Mask.of_variables(variables)
 
     def change_of(change: ChangeView) -> ChangeView:
-        if change.field == "environment":
+        if change.field.partition(".")[0] == "environment":
             return change  # has only names
         before, after = mask(change.before), mask(change.after)
         may_be_earlier_value = after != change.after and before == change.before and not before.startswith("(")
         return replace(change, field=mask(change.field), before=HIDDEN if may_be_earlier_value else before, after=after)
 
-    services = tuple(replace(one, changes=tuple(map(change_of, one.changes))) for one in plan.services)
+    def service_of(service: ServicePlanView) -> ServicePlanView:
+        entries = without_earlier_values(service.entries, [change_of(entry) for entry in service.entries])
+        return replace(service, changes=tuple(map(change_of, service.changes)), entries=entries)
+
+    services = tuple(map(service_of, plan.services))
     masked: PlanView = _mask_messages(replace(plan, services=services), mask)
     return masked
+
+
+def without_earlier_values(entries: Sequence[ChangeView], masked: Sequence[ChangeView]) -> tuple[ChangeView, ...]:
+    """Return the `masked` entries without the old items of each list that gets a masked item. Any of them may be the earlier
+    value of the same variable.
+    """
+    pairs = list(zip(entries, masked, strict=True))
+    private = {_list_of(entry) for entry, shown in pairs if shown.after != entry.after}
+    found = []
+    for entry, shown in pairs:
+        is_unmasked = shown.before == entry.before and entry.before not in ABSENT
+        found.append(replace(shown, before=HIDDEN) if is_unmasked and _list_of(entry) in private else shown)
+    return tuple(found)
+
+
+def _list_of(entry: ChangeView) -> str:
+    """Return an entry's key without its index, as `command` for `command.2`."""
+    key, _, index = entry.field.rpartition(".")
+    return key if index.isdecimal() else entry.field
 
 
 def strings_in(value: Any) -> Iterator[str]:
@@ -87,10 +106,10 @@ def strings_in(value: Any) -> Iterator[str]:
 
 def _hide_change(change: ChangeView, known: Container[str], hidden: list[str]) -> ChangeView:
     """Hide the private values of one change, and add the old text that is not `known` to `hidden`."""
-    field, is_text = _declared_field(change.field)
+    field, is_text = declared_field(change.field)
     before, after = (text if is_text else _decoded(text) for text in (change.before, change.after))
     if field == "env":
-        return replace(change, before=_variable_names(before, after, HIDDEN), after=_variable_names(after, before, _HIDDEN_NEW))
+        return replace(change, before=_variable_names(before, after, HIDDEN), after=_variable_names(after, before, HIDDEN_NEW))
     if not is_text and not any(isinstance(value, list | dict) for value in (before, after)):
         return change  # a number, a boolean or a member of an enum
     kept = set(strings_in(after))
@@ -103,8 +122,15 @@ def _hide_change(change: ChangeView, known: Container[str], hidden: list[str]) -
         hidden.append(text)
         return HIDDEN
 
+    earlier = set(strings_in(before))
+
+    def new(key: str, text: str) -> str:
+        if key not in _OPTIONS:
+            return text
+        return HIDDEN if is_text or text in earlier else HIDDEN_NEW  # or the item of a list would seem unchanged
+
     before = _map_strings(field, before, old)
-    after = _map_strings(field, after, lambda key, text: HIDDEN if key in _OPTIONS else text)
+    after = _map_strings(field, after, new)
     return replace(change, before=_encoded(before), after=_encoded(after))
 
 
@@ -121,22 +147,6 @@ def _map_strings(key: str, value: Any, change: Callable[[str, str], str]) -> Any
         has_users_keys = key in _OPTIONS or key in ("labels", "headers")
         return {name: _map_strings(key if has_users_keys else name, item, change) for name, item in value.items()}
     return change(key, value) if isinstance(value, str) and value else value
-
-
-def _declared_field(path: str) -> tuple[str, bool]:
-    """Return the name of the innermost spec field in a dotted path, and whether its value is text rather than JSON."""
-    fields = _fields_of(TaskSpec) | _fields_of(ServiceSettings)
-    for name in path.split("."):
-        kind = fields.get(name, str)  # a newer manager may know more fields
-        if kind in (str, Pairs):
-            return name, True
-        fields = {key: one for option in (kind, *typing.get_args(kind)) for key, one in _fields_of(option).items()}
-    return name, False
-
-
-@cache
-def _fields_of(kind: Any) -> dict[str, Any]:
-    return typing.get_type_hints(kind) if isinstance(kind, type) and issubclass(kind, msgspec.Struct) else {}
 
 
 def _decoded(text: str) -> Any:

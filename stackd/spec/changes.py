@@ -6,6 +6,7 @@ Specs have fields such as `container.stop_grace_ns`, but the user wrote `stop_gr
 from __future__ import annotations
 
 import functools
+import typing
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -16,6 +17,7 @@ from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
 from stackd.spec.plain.table import PLAIN_KEYS
+from stackd.spec.stack import ServiceSettings, TaskSpec
 
 _SECTIONS = {
     "mode": "deploy.mode",
@@ -81,11 +83,12 @@ def file_key(field: str) -> str:
         parts = field.split(".")
         head, rest = ".".join(parts[:length]), parts[length:]
         if head in _SECTIONS:
-            return ".".join((_SECTIONS[head], *map(_leaf, rest)))
-    return ".".join(map(_leaf, field.removeprefix("container.").split(".")))
+            return ".".join((_SECTIONS[head], *map(leaf_key, rest)))
+    return ".".join(map(leaf_key, field.removeprefix("container.").split(".")))
 
 
-def _leaf(name: str) -> str:
+def leaf_key(name: str) -> str:
+    """Translate the name of one spec field, which may end in its unit, to its key in a stack file."""
     return _LEAVES.get(name, name.removesuffix("_ns"))
 
 
@@ -122,13 +125,15 @@ def format_change(field: str, before: str, after: str) -> tuple[str, str]:
     """Format the old and new value of a changed service spec field as a user would write them in a stack file, such as `10s`.
     For two lists, only the differing elements are shown.
     """
-    old, new = _value(before), _value(after)
-    if isinstance(old, list) and isinstance(new, list):
-        removed = Counter(map(_element, old)) - Counter(map(_element, new))
-        added = Counter(map(_element, new)) - Counter(map(_element, old))
+    old = _value(before)
+    new = _value(after)
+    _, is_text = declared_field(field)
+    if not is_text and isinstance(old, list) and isinstance(new, list):
+        removed = Counter(map(format_item, old)) - Counter(map(format_item, new))
+        added = Counter(map(format_item, new)) - Counter(map(format_item, old))
         if removed or added:
             return ", ".join(removed.elements()) or "(nothing)", ", ".join(added.elements()) or "(nothing)"
-    return _format_value(field, before), _format_value(field, after)
+    return format_value(field, before), format_value(field, after)
 
 
 def _value(text: str) -> Any:
@@ -138,7 +143,7 @@ def _value(text: str) -> Any:
         return text
 
 
-def _element(value: Any) -> str:
+def format_item(value: Any) -> str:
     """Format one element of a list in a service spec for a diff: a string as is, a config or secret by name and digest, a port
     or mount in short syntax, and anything else as JSON.
     """
@@ -157,7 +162,8 @@ def _element(value: Any) -> str:
     return msgspec.json.encode(value).decode()
 
 
-def _format_value(field: str, text: str) -> str:
+def format_value(field: str, text: str) -> str:
+    """Format the value of a spec field in the unit that a stack file uses for it."""
     if not text:
         return "(unset)"
     if field == "canary":
@@ -230,11 +236,28 @@ def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str
             for difference in _differences(f"{path}.{key}" if path else key, before.get(key), after.get(key))
         ]
     before, after = as_json(before), as_json(after)
-    return [] if before == after else [(path, _text(before), _text(after))]
+    return [] if before == after else [(path, as_text(before), as_text(after))]
 
 
-def _text(value: Any) -> str:
+def as_text(value: Any) -> str:
+    """Return a string as it is, None as "", and other data as JSON."""
     if value is None:
         return ""
     # str() converts an enum member to a plain string
     return str(value) if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def declared_field(path: str) -> tuple[str, bool]:
+    """Return the name of the innermost spec field in a dotted path, and whether its value is text rather than JSON."""
+    fields = _fields_of(TaskSpec) | _fields_of(ServiceSettings)
+    for name in path.split("."):
+        kind = fields.get(name, str)  # a newer manager may know more fields
+        if kind in (str, Pairs):
+            return name, True
+        fields = {key: one for option in (kind, *typing.get_args(kind)) for key, one in _fields_of(option).items()}
+    return name, False
+
+
+@functools.cache
+def _fields_of(kind: Any) -> dict[str, Any]:
+    return typing.get_type_hints(kind) if isinstance(kind, type) and issubclass(kind, msgspec.Struct) else {}

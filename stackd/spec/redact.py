@@ -14,6 +14,7 @@ from stackd.base.records import Pairs
 from stackd.spec.stack import Mount, NetworkAttachment, TaskSpec
 
 HIDDEN = "(hidden)"
+HIDDEN_NEW = "(hidden, new)"
 
 R = TypeVar("R", Mount, NetworkAttachment)
 

@@ -57,6 +57,8 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     resumes: bool = False
     stacks: tuple[str, ...] = ()
     hotfix: str = ""
+    hide_passwords: bool = False
+    """Hide passwords in the parts of the plan that are printed as text."""
 
 
 class CommandPlan(View, frozen=True, kw_only=True):

@@ -25,6 +25,8 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
     after: str = ""
     file: str = ""
     line: int = 0
+    entries: tuple[str, ...] = ()
+    """What happened to each entry of a list or map, as in "SMTP_HOST removed"."""
 
 
 class EvidenceView(View, frozen=True, kw_only=True):

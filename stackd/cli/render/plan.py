@@ -16,14 +16,14 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
 from stackd.cli.core.width import wrap
-from stackd.cli.render.formats import truncate, warning_lines
+from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_loading import StackFile
+from stackd.posting.plan_entries import as_written, format_values, located
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
 from stackd.posting.render import code_block
-from stackd.spec.changes import file_key, format_change
 from stackd.spec.problems import in_file_order
 
 STEPS_SHOWN = 12
@@ -32,7 +32,6 @@ wide` shows all steps.
 """
 
 _VALUE_WIDTH = 60
-_CONTEXT_WIDTH = 15
 _COMMIT_DIGITS = 12
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
 
@@ -41,7 +40,7 @@ def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """Return `plan`, the result of a deployment dry run, with changed fields renamed to their stack file keys. Each change, and
     each setting that the cluster's security policy forbids, also gets its file and line.
     """
-    services = tuple(msgspec.structs.replace(one, changes=tuple(map(_as_written, one.changes))) for one in plan.services)
+    services = tuple(map(as_written, plan.services))
     return locate_plan(msgspec.structs.replace(plan, services=services), files)
 
 
@@ -57,10 +56,7 @@ def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
-        msgspec.structs.replace(
-            service,
-            changes=tuple(_annotated_change(change, service, by_stack.get(service.stack)) for change in service.changes),
-        )
+        located(service, by_stack[service.stack].position) if service.stack in by_stack else service
         for service in plan.services
     )
     violations = tuple(_annotated_violation(one, by_stack.get(one.stack)) for one in plan.violations)
@@ -91,19 +87,6 @@ def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refu
         found = zip(plan.violations, positions, strict=True)
         return Forbidden(in_file_order([Problem(one.code, one.message, location, one.hint) for one, location in found]))
     return Refused(code, plan.refused, hint=plan.refused_hint or None) if plan.refused else None
-
-
-def _as_written(change: ChangeView) -> ChangeView:
-    before, after = format_change(change.field, change.before, change.after)
-    return msgspec.structs.replace(change, field=file_key(change.field), before=before, after=after)
-
-
-def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackFile | None) -> ChangeView:
-    short_name = service.name.removeprefix(f"{service.stack}_")
-    position = file.position(f"services.{short_name}.{change.field}") if file else None
-    if position is None:
-        return change
-    return msgspec.structs.replace(change, file=position.file, line=position.line, column=position.column)
 
 
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
@@ -189,7 +172,7 @@ def _service_block(service: ServicePlanView, every_step: bool) -> str:
 
 
 def _service_details(service: ServicePlanView, every_step: bool) -> str:
-    lines = _change_lines(service.changes)
+    lines = _change_lines(service.entries or service.changes, None if every_step else _VALUE_WIDTH)
     for file in service.files:
         lines += [f"{escape_line(file.path)}: {file.summary}", *(f"  {escape_line(line)}" for line in file.lines)]
     if service.placement:
@@ -212,14 +195,14 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     return "\n".join(lines)
 
 
-def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
-    """Format each changed field of a service for `stackd plan`, as a line with aligned columns: stack file key, old and new
+def _change_lines(changes: tuple[ChangeView, ...], width: int | None) -> list[str]:
+    """Format each changed entry of a service for `stackd plan`, as a line with aligned columns: stack file key, old and new
     value, and file position.
     """
     rows = [
         (
-            change.field,
-            _format_values(change.before, change.after),
+            escape_line(change.field),
+            format_values(change, width),
             f"{change.file}:{change.line}" if change.file else "",
         )
         for change in changes
@@ -227,16 +210,6 @@ def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
     keys = max((len(row[0]) for row in rows), default=0)
     values = max((len(row[1]) for row in rows), default=0)
     return [f"{key.ljust(keys)}  {value.ljust(values)}  {location}".rstrip() for key, value, location in rows]
-
-
-def _format_values(before: str, after: str) -> str:
-    """Format an old and a new value. Long values lose their common start, so that the difference stays visible."""
-    common = next(
-        (index for index, (old, new) in enumerate(zip(before, after, strict=False)) if old != new), min(len(before), len(after))
-    )
-    if max(len(before), len(after)) > _VALUE_WIDTH and common > _VALUE_WIDTH - _CONTEXT_WIDTH:
-        before, after = (f"…{text[common - _CONTEXT_WIDTH :]}" for text in (before, after))
-    return f"{truncate(before, _VALUE_WIDTH)} -> {truncate(after, _VALUE_WIDTH)}"
 
 
 def _step_lines(steps: tuple[PlanStepView, ...], every_step: bool) -> list[str]:

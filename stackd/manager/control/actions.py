@@ -51,6 +51,7 @@ from stackd.manager.sources.handlers import check_may_resume
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.plan_text import outline
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.posting.plan_entries import describe_recorded
 
 _SIGNS = {"create": "+", "remove": "-"}
 
@@ -135,7 +136,9 @@ class ActionHandlers:
         return _Planned(plan, write)
 
     async def _plan_sync(self, name: str, caller: Caller, *, prunes: bool) -> _Planned:
-        plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, approve_prune=prunes), caller)
+        plan, precondition = await self._plan_commit(
+            PlanSourceRequest(source=name, approve_prune=prunes, hide_passwords=True), caller
+        )
 
         async def write() -> None:
             if prunes:
@@ -158,7 +161,9 @@ class ActionHandlers:
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=name)))
         resume = partial(writer.execute, SuspendSource(name=name, principal=caller.principal, resume=True))
         try:
-            plan, precondition = await self._plan_commit(PlanSourceRequest(source=name, resumes=True), caller)
+            plan, precondition = await self._plan_commit(
+                PlanSourceRequest(source=name, resumes=True, hide_passwords=True), caller
+            )
         except StackdError as error:
             if name not in writer.view.sources:
                 raise
@@ -231,8 +236,7 @@ def _rollback_lines(preview: RollbackPreview) -> Iterator[str]:
     yield f"source {target.source}" if target.source else f"applied by hand: {', '.join(target.stacks)}"
     yield from (f"undoes {one.commit[:8]} {one.subject}" for one in preview.skipped)
     for one in preview.changes:
-        values = f": {one.before} -> {one.after}" if one.before or one.after else ""
-        yield f"{_SIGNS.get(one.action, '~')} {one.service} {one.field}{values}".rstrip()
+        yield from (f"{_SIGNS.get(one.action, '~')} {one.service} {line}".rstrip() for line in describe_recorded(one))
     if not preview.changes:
         yield "No running service changes."
     yield from (f"warning: {one}" for one in preview.warnings)

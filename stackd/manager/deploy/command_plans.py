@@ -18,6 +18,7 @@ from stackd.engine.state.store import Store, View
 from stackd.engine.state.values import Availability
 from stackd.manager.core.reply import accepted
 from stackd.spec.changes import changed_fields, summarize_change
+from stackd.spec.entry_changes import summarize_entries
 
 
 def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[], bool]) -> CommandPlan:
@@ -82,7 +83,10 @@ def _changes(before: View, after: View, old: Service, new: Service) -> Iterator[
     specs = changed_fields(spec_of(before, old.spec), spec_of(after, new.spec))
     for change in (*changed_fields(old.settings, new.settings), *(one for one in specs if one[0] != "force")):
         key, was, will = summarize_change(*change)
-        yield f"{key}: {was} -> {will}" if was or will else f"{key} changes"
+        if was or will:
+            yield f"{key}: {was} -> {will}"
+        else:
+            yield from [f"{key}: {entry}" for entry in summarize_entries(*change)] or [f"{key} changes"]
     if new.stop != old.stop:
         yield "is started" if new.stop is None else "stays stopped until it is started"
     if new.override and not old.override:

@@ -14,7 +14,7 @@ from stackd.api.views import FileChangeView
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.spec.changes import changed_fields
-from stackd.spec.redact import HIDDEN, redact_values
+from stackd.spec.redact import HIDDEN, HIDDEN_NEW, redact_values
 from stackd.spec.stack import TaskSpec
 
 MAX_FILES_SHOWN = 20
@@ -43,7 +43,7 @@ def spec_changes(old: TaskSpec | None, new: TaskSpec | None) -> list[Change]:
 def redacted_changes(old: TaskSpec, new: TaskSpec) -> list[Change]:
     """Return the same fields as `spec_changes`, without the values of either spec that a viewer may not see."""
     shown = {field: (was, will) for field, was, will in changed_fields(redact_values(old), redact_values(new))}
-    shown["container.env"] = _differing_variables(old, new, HIDDEN), _differing_variables(new, old, "(hidden, new)")
+    shown["container.env"] = _differing_variables(old, new, HIDDEN), _differing_variables(new, old, HIDDEN_NEW)
     return [(field, *shown.get(field, (HIDDEN, HIDDEN))) for field, _, _ in spec_changes(old, new)]
 
 

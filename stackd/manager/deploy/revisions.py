@@ -52,6 +52,7 @@ from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view
 from stackd.spec.changes import changed_fields, summarize_change
+from stackd.spec.entry_changes import summarize_entries
 from stackd.spec.mounts import contents_of
 
 _LIST_HINT = "run `stackd history` to list recent revisions"
@@ -404,7 +405,9 @@ def _updates(
     specs = changed_fields(as_defined(old.spec, new.spec) if is_stored else old.spec, new.spec) if old and new else []
     for change in (*changed_fields(before.settings, after.settings), *specs):
         key, was, will = summarize_change(*change)
-        yield RevisionChangeView(service=service, action="update", field=key, before=was, after=will)
+        yield RevisionChangeView(
+            service=service, action="update", field=key, before=was, after=will, entries=summarize_entries(*change)
+        )
 
 
 def _changed_files(before: Sequence[FileManifest], after: Sequence[FileManifest]) -> list[str]:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypeVar
+from functools import partial
 
 from msgspec.structs import replace
 
-from stackd.api.views import ChangeView, PlanView, ServicePlanView, ViolationView
+from stackd.api.views import PlanView, ServicePlanView, ViolationView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
-from stackd.base.truncation import truncate_middle
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.posting.plan_entries import as_written, format_values, located
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
-from stackd.spec.changes import file_key, format_change
-
-Located = TypeVar("Located", ChangeView, ViolationView)
 
 MAX_VALUE_LENGTH = 120
 
@@ -29,19 +26,14 @@ def with_positions(plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
     def position(stack: str, key: str) -> Position | None:
         return sources[stack].position(key) if stack in sources else None
 
-    def change_in(service: ServicePlanView, change: ChangeView) -> ChangeView:
-        key, (before, after) = file_key(change.field), format_change(change.field, change.before, change.after)
-        where = position(service.stack, f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}")
-        return _at(ChangeView(field=key, before=before, after=after), where)
-
     return replace(
         plan,
-        services=tuple(replace(one, changes=tuple(change_in(one, each) for each in one.changes)) for one in plan.services),
+        services=tuple(located(as_written(service), partial(position, service.stack)) for service in plan.services),
         violations=tuple(_at(one, position(one.stack, one.key)) for one in plan.violations),
     )
 
 
-def _at(item: Located, position: Position | None) -> Located:
+def _at(item: ViolationView, position: Position | None) -> ViolationView:
     return item if position is None else replace(item, file=position.file, line=position.line, column=position.column)
 
 
@@ -63,9 +55,9 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
 
 def _service_lines(service: ServicePlanView) -> Iterator[str]:
     yield f"{_SIGNS[service.action]} {service.action} {service.name}"
-    for change in service.changes:
-        before, after = (truncate_middle(text, MAX_VALUE_LENGTH) for text in (change.before, change.after))
-        yield f"    {change.field}: {before} -> {after}" + (f"  ({change.file}:{change.line})" if change.file else "")
+    for entry in service.entries:
+        place = f"  ({entry.file}:{entry.line})" if entry.file else ""
+        yield f"    {entry.field}: {format_values(entry, MAX_VALUE_LENGTH)}{place}"
     for file in service.files:
         yield f"    {file.path}: {file.summary}"
         yield from (f"      {line}" for line in file.lines)

@@ -58,6 +58,7 @@ from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.promotion import promotion_view
+from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cluster_file.write import HIDDEN
@@ -147,7 +148,8 @@ class SourcePlanner:
         plan = (
             with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
         )
-        return replace(plan, outline=tuple(outline(plan))), command
+        printed = hide_passwords(plan, (pair for stack in snapshot.stacks for pair in stack.variables))
+        return replace(printed if request.hide_passwords else plan, outline=tuple(outline(printed))), command
 
     async def state_after(self, name: str, ref: str, stack: str) -> tuple[View, str]:
         """Return a copy of the state in which a source has deployed the merge of `ref`, and that commit. Raises StackdError if

@@ -155,4 +155,5 @@ def _change_view(change: Change) -> RevisionChangeView:
         after=change.after,
         file=change.file,
         line=change.line,
+        entries=change.entries,
     )

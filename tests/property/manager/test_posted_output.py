@@ -14,7 +14,7 @@ from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.service import APPLY, CREATE_SECRET, PLAN, ApplyRequest, FileRequest, PlanRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.read_stacks import read_stacks
-from stackd.cli.render.plan import annotate_plan, plan_markdown, public_plan
+from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan
 from stackd.cli.stack_selection import StackSelection
 from stackd.manager.notify.plan_report import comment_text, error_report, plan_report
 from stackd.manager.notify.sender import NotificationSender
@@ -99,6 +99,23 @@ def test_the_markdown_plan_of_local_files_has_no_value_from_the_shell_or_from_en
         plan = await manager.calls.call(PLAN, PlanRequest(stacks=(new[0].spec,), files=("shop.yaml",)), ANN)
         assert PLANTED.search(plan_markdown(annotate_plan(plan, new)))
         assert not PLANTED.search(posted := plan_markdown(public_plan(plan, new))), posted
+
+    play(story)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_the_text_of_a_plan_has_neither_value_of_a_changed_password(seed: int) -> None:
+    rng = random.Random(seed)
+
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        file = a_file(rng, **{key: rng.choice(uses) for key, uses in USES.items() if key not in ("configs", "secrets")})
+        await source.push({"shop.yaml": file, ".env": f"PW='{a_secret(rng)}'"})
+        source.commit({".env": f"PW='{a_secret(rng)}'"})
+        plan = await source.planner.plan(PlanSourceRequest(source="main", hide_passwords=True), values=True)
+        text = "\n".join((plan_text(plan, every_step=True), *plan.outline))
+        assert not PLANTED.search(text), text
+        assert PLANTED.search(plan_text(await source.plan(values=True)))
 
     play(story)
 

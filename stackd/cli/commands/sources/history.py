@@ -23,6 +23,7 @@ from stackd.cli.render.humanize import ago, count
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.plan import plan_text
 from stackd.cli.targets import Resolver, complete_target
+from stackd.posting.plan_entries import describe_recorded
 
 DEFAULT_LIMIT = 20
 _REVISION = 12
@@ -185,7 +186,7 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
         "Previously": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
         "Stacks": ", ".join(revision.stacks),
     }
-    changes = [f" {change_line(change)}" for change in revision.changes]
+    changes = change_lines(revision.changes)
     if revision.more_changes:
         changes.append(f" and {revision.more_changes} more")
     evidence = [line for one in revision.evidence for line in _evidence(one)]
@@ -206,9 +207,11 @@ def _evidence(one: EvidenceView) -> Iterator[str]:
         yield f"   | {line}"
 
 
-def change_line(change: RevisionChangeView) -> str:
-    """Format a change to a service as a line such as `~ shop_web image: v1 -> v2 (shop/stack.yaml:6)`."""
-    sign = {"create": "+", "remove": "-"}.get(change.action, "~")
-    values = f": {change.before} -> {change.after}" if change.before or change.after else ""
-    position = f"  ({change.file}:{change.line})" if change.file else ""
-    return f"{sign} {change.service}{f'  {change.field}{values}' if change.field else ''}{position}"
+def change_lines(changes: Sequence[RevisionChangeView]) -> list[str]:
+    """Format changes to services as indented lines, such as `~ shop_web  image: v1 -> v2  (shop/stack.yaml:6)`."""
+    lines = []
+    for change in changes:
+        sign = {"create": "+", "remove": "-"}.get(change.action, "~")
+        position = f"({change.file}:{change.line})" if change.file else ""
+        lines += ["  ".join(filter(None, (f" {sign} {change.service}", text, position))) for text in describe_recorded(change)]
+    return lines

@@ -30,7 +30,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.data_rollback import cancel_rollback, describe_returning_data, roll_back_with_data
-from stackd.cli.commands.sources.history import change_line, names_revision
+from stackd.cli.commands.sources.history import change_lines, names_revision
 from stackd.cli.commands.stacks.source_plan import waiting_source
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -76,7 +76,9 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
                     pending = f"stackd plan --source {owner}" if owner else "stackd plan ."
                     error.hint = f"run `{pending}` for pending changes, or `stackd history {target.stack}` for past ones"
                 raise
-            plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, commit=source.seen))
+            plan = daemon.call(
+                PLAN_SOURCE, PlanSourceRequest(source=source.name, commit=source.seen, hide_passwords=not invocation.as_json)
+            )
             click.echo(document("Plan", plan) if invocation.as_json else plan_text(plan))
             return
     if invocation.as_json:
@@ -86,8 +88,8 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     if found.before.source != found.after.source:
         old, new = f"{found.before.source} {old}".strip(), f"{found.after.source} {new}".strip()
     click.echo(f"{old} -> {new}: {count(len(found.changes), 'change')}")
-    for change in found.changes:
-        click.echo(f" {change_line(change)}")
+    for line in change_lines(found.changes):
+        click.echo(line)
 
 
 @click.command(
@@ -251,7 +253,7 @@ def _format_preview(preview: RollbackPreview) -> str:
     lines += [f"     undoes {_describe(one)}" for one in preview.skipped[:_COMMITS_SHOWN]]
     if (more := len(preview.skipped) - _COMMITS_SHOWN) > 0:
         lines.append(f"     and {count(more, 'more revision')}")
-    lines += [f" {change_line(change)}" for change in preview.changes] or ["No running service changes."]
+    lines += change_lines(preview.changes) or ["No running service changes."]
     return "\n".join((*lines, *(f"warning: {warning}" for warning in preview.warnings)))
 
 

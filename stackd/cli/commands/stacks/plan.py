@@ -45,6 +45,7 @@ from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, publ
 from stackd.cli.render.rebuild import rebuild_text
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_selection import StackSelection
+from stackd.posting.plan_passwords import hide_passwords
 
 
 @click.command(
@@ -74,7 +75,7 @@ from stackd.cli.stack_selection import StackSelection
 @in_place_option
 @preview_option
 @click.option("--exit-code", "detailed_exit_code", is_flag=True, help="Exit with 2 if there are changes.")
-@click.option("--show-values", is_flag=True, help="With -o markdown, include the values that may be secret.")
+@click.option("--show-values", is_flag=True, help="Include passwords, and the other values that -o markdown hides.")
 @output_option("table", "wide", "json", "markdown")
 @host_option
 @pass_invocation
@@ -105,8 +106,9 @@ def plan(
     has_files = selection != StackSelection(paths=()) or adopt or from_git or in_place or bool(preview)
     if ref and (not source or has_files):
         raise click.UsageError("--ref needs --source, and cannot be combined with stack files")
-    if show_values and invocation.output != "markdown":
-        raise click.UsageError("--show-values needs -o markdown; the other formats show all that your role may see")
+    if show_values and invocation.as_json:
+        raise click.UsageError("--show-values cannot be combined with -o json, which shows all that your role may see")
+    hides_passwords = invocation.output in ("table", "wide") and not show_values
     is_posted = invocation.output == "markdown" and not show_values
     if without and rebuild:
         raise click.UsageError("--without cannot be combined with --rebuild")
@@ -129,7 +131,12 @@ def plan(
     files: Sequence[StackFile] = ()
     containers: tuple[ContainerView, ...] = ()
     found = (
-        _plan_as_source(invocation, PlanSourceRequest(source=source, ref=ref, hide_values=is_posted), checkout, selection)
+        _plan_as_source(
+            invocation,
+            PlanSourceRequest(source=source, ref=ref, hide_values=is_posted, hide_passwords=hides_passwords),
+            checkout,
+            selection,
+        )
         if source or checkout
         else None
     )
@@ -149,6 +156,8 @@ def plan(
             )
             found = request_plan(daemon, request)
             found = public_plan(found, files) if is_posted else project.annotate(annotate_plan(found, files))
+            if hides_passwords:
+                found = hide_passwords(found, (pair for file in files for pair in file.loaded.variables))
             if in_place and not found.refused:
                 containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     if (files or checkout) and not preview:
@@ -180,7 +189,7 @@ def _plan_as_source(
         elif (source := source_of_checkout(daemon, *checkout, selection)) is None:
             return None
         try:
-            return checkout_plan(daemon, source, checkout[1], invocation.environment, hide_values=request.hide_values)
+            return checkout_plan(daemon, source, checkout[1], invocation.environment, request)
         except StackdError as error:
             if error.code != "api.method.unknown" or name:
                 raise

@@ -20,6 +20,7 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.remote import repository_of
+from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.redact import HIDDEN
@@ -30,7 +31,7 @@ def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
     None.
     """
     try:
-        return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit))
+        return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit, hide_passwords=True))
     except StackdError as error:
         why = "the manager runs an older stackd" if error.code == "api.method.unknown" else error.message
         click.echo(f"warning: cannot show the plan of the commit: {why}", err=True)
@@ -89,6 +90,7 @@ def request_source_plan(daemon: Daemon, request: PlanSourceRequest) -> PlanView:
         replace(
             service,
             changes=tuple(replace(one, before=HIDDEN, after=HIDDEN) for one in service.changes),
+            entries=(),
             files=tuple(replace(one, lines=()) for one in service.files),
             steps=tuple(replace(one, reason="") for one in service.steps),
         )
@@ -98,10 +100,10 @@ def request_source_plan(daemon: Daemon, request: PlanSourceRequest) -> PlanView:
 
 
 def checkout_plan(
-    daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str], *, hide_values: bool = False
+    daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str], request: PlanSourceRequest
 ) -> PlanView:
     """Return a dry run of deploying the working tree in `folder` as if it were the next commit of the git source `source`.
-    Raises SpecErrors if it can't be deployed.
+    `request` says what to hide. Raises SpecErrors if it can't be deployed.
     """
     from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s
     from stackd.gitops.cluster_file import with_cluster_file
@@ -136,6 +138,11 @@ def checkout_plan(
         unseen=tuple(found.unseen.items()),
         cluster_files=dict(found.cluster_file.files) if found.cluster_file is not None else None,
     )
-    plan = request_source_plan(daemon, PlanSourceRequest(source=source.name, checkout=checkout, hide_values=hide_values))
-    plan = mask_variables(plan, found.variables.items()) if hide_values else plan
+    plan = request_source_plan(
+        daemon, PlanSourceRequest(source=source.name, checkout=checkout, hide_values=request.hide_values)
+    )
+    if request.hide_values:
+        plan = mask_variables(plan, found.variables.items())
+    if request.hide_passwords:
+        plan = hide_passwords(plan, (pair for stack in found.stacks for pair in stack.variables))
     return replace(locate_plan(plan, [StackFile(one.file, one) for one in found.stacks]), outline=())

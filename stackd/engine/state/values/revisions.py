@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import NodeId
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 
@@ -41,6 +42,8 @@ class Change(Record):
     after: str = ""
     file: str = ""
     line: int = 0
+    entries: Annotated[tuple[str, ...], since(9)] = ()
+    """What happened to each entry of a list or map, as in "SMTP_HOST removed"."""
 
 
 class FailureEvidence(Record):

@@ -89,7 +89,8 @@ function compare(revisions, from, to) {
   for (const revision of between.reverse())
     for (const change of revision.changes) {
       const name = change.service + ' ' + change.field;
-      fields.set(name, { ...change, before: fields.get(name)?.before ?? change.before });
+      const entries = [...new Set([...(fields.get(name)?.entries ?? []), ...(change.entries ?? [])])];
+      fields.set(name, { ...change, entries, before: fields.get(name)?.before ?? change.before });
     }
   const services = [...Map.groupBy(fields.values(), (change) => change.service)];
   return h(

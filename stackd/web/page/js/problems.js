@@ -149,6 +149,7 @@ export function problemCard(problem, inServiceView = false) {
 
 /** Render a changed field's old and new values, with its file and line as the tooltip. */
 export function field(change) {
+  if (change.entries?.length) return h('span.field.entries', {}, change.entries.join('\n'));
   if (!change.before && !change.after) return null;
   const name = change.after.slice(0, change.after.indexOf('=') + 1); // an environment variable's name, shown only once
   const [before, after] =

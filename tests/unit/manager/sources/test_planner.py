@@ -69,8 +69,8 @@ def test_plan_shows_changed_lines_of_a_mounted_file_but_not_to_a_viewer() -> Non
 def test_plan_for_the_viewer_role_has_the_same_digest_but_hides_field_values() -> None:
     first, second = ({"shop.yaml": app(more=f"environment: {{A: kept-secret, B: {b}}}")} for b in ("old-secret", "new-secret"))
     full, hidden = planned(first, second), planned(first, second, values=False)
-    assert "B=old-secret -> B=new-secret" in plan_text(full)
-    assert "B=(hidden) -> B=(hidden, new)" in plan_text(hidden)
+    assert "environment.B  old-secret -> new-secret" in plan_text(full)
+    assert "environment.B  (hidden) -> (hidden, new)" in plan_text(hidden)
     assert b"-secret" not in msgspec.json.encode(hidden)
     assert hidden.digest == full.digest
 

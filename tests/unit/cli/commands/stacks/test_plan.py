@@ -131,8 +131,11 @@ def test_plan_markdown_starts_with_the_summary(stackd: CliRunner, shop: str) -> 
 def test_plan_markdown_has_environment_values_only_with_show_values(stackd: CliRunner, shop: str) -> None:
     change = ChangeView(field="container.env", before='["PW=one"]', after='["PW=two"]')
     stackd.control.planned = a_plan(a_service_plan(changes=(change,)))
-    assert "PW=(hidden) -> PW=(hidden, new)" in stackd("plan", "-f", shop, "-o", "markdown").out
-    assert "PW=one -> PW=two" in stackd("plan", "-f", shop, "-o", "markdown", "--show-values").out
+    assert "environment.PW  (hidden) -> (hidden, new)" in stackd("plan", "-f", shop, "-o", "markdown").out
+    assert "environment.PW  (hidden) -> (hidden, new)" in stackd("plan", "-f", shop).out
+    assert "environment.PW  one -> two" in stackd("plan", "-f", shop, "--show-values").out
+    assert "PW=two" in stackd("plan", "-f", shop, "-o", "json").out
+    assert "environment.PW  one -> two" in stackd("plan", "-f", shop, "-o", "markdown", "--show-values").out
 
 
 def test_plan_markdown_keeps_warnings_and_refusals_inside_a_code_block(stackd: CliRunner, shop: str) -> None:

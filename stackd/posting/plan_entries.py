@@ -1,0 +1,64 @@
+"""Gives the changes of a plan the keys, units and lines of the stack files, and formats their values for one line."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from os.path import commonprefix
+
+from msgspec.structs import replace
+
+from stackd.api.control.revisions import RevisionChangeView
+from stackd.api.views import ChangeView, ServicePlanView
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Position
+from stackd.spec.changes import file_key, format_change
+from stackd.spec.entry_changes import entry_changes
+
+_CONTEXT_WIDTH = 15
+
+
+def as_written(service: ServicePlanView) -> ServicePlanView:
+    """Translate a service's changes, which are as `changed_fields` returns them, and split them into entries."""
+    entries = tuple(entry for change in service.changes for entry in _entries(change))
+    return replace(service, changes=tuple(map(_translated, service.changes)), entries=entries)
+
+
+def located(service: ServicePlanView, position: Callable[[str], Position | None]) -> ServicePlanView:
+    """Add its file and line to each translated change. `position` looks up a key path in the service's stack."""
+    name = service.name.removeprefix(f"{service.stack}_")
+
+    def locate(change: ChangeView) -> ChangeView:
+        found = position(f"services.{name}.{change.field}")
+        if found is None:
+            return change
+        return replace(change, file=found.file, line=found.line, column=found.column)
+
+    return replace(service, changes=tuple(map(locate, service.changes)), entries=tuple(map(locate, service.entries)))
+
+
+def format_values(change: ChangeView, width: int | None) -> str:
+    """Format an old and a new value for one line. Values longer than `width` are shortened around their first difference."""
+    values = [escape_line(change.before), escape_line(change.after)]
+    if width is not None and max(map(len, values)) > width:
+        common = len(commonprefix(values))  # noqa: RUF071 - these are not paths
+        if common > width - _CONTEXT_WIDTH:
+            values = [f"…{value[common - _CONTEXT_WIDTH :]}" for value in values]
+        values = [value if len(value) <= width else f"{value[: width - 1]}…" for value in values]
+    return " -> ".join(values)
+
+
+def _translated(change: ChangeView) -> ChangeView:
+    before, after = format_change(change.field, change.before, change.after)
+    return replace(change, field=file_key(change.field), before=before, after=after)
+
+
+def _entries(change: ChangeView) -> Iterator[ChangeView]:
+    for entry in entry_changes(change.field, change.before, change.after):
+        yield ChangeView(field=".".join((file_key(change.field), *entry.path)), before=entry.before, after=entry.after)
+
+
+def describe_recorded(change: RevisionChangeView) -> list[str]:
+    """Return a line for a field that a revision has changed, or one for each of its entries."""
+    if change.before or change.after:
+        return [f"{change.field}: {change.before} -> {change.after}"]
+    return [escape_line(f"{change.field}: {entry}") for entry in change.entries] or [change.field]
