@@ -16,7 +16,7 @@ from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.messages import COLLECTS_IMAGES_FEATURE, EXEC_FEATURE, TASK_REQUESTS_FEATURE
-from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE
+from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -101,7 +101,7 @@ class NodeDescriber:
         if self._fetches_files:
             features.append(FETCHES_FILES)
         if self._has_backup_cache and is_installed():
-            features += (BACKUP_FEATURE, EXEMPT_FEATURE)
+            features += (BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS_FEATURE)
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
         description = msgspec.structs.replace(

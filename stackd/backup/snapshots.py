@@ -30,6 +30,9 @@ BEFORE_UPDATE_TAG = "before-update"
 MOVE_TAG = "move"
 """restic tag of a snapshot that carried a volume to another node."""
 
+UNCLEAN_TAG = "unclean"
+"""restic tag of a snapshot whose tasks should have been stopped, but were only paused, because a member was missing."""
+
 TRIAL_TAG = "trial"
 """restic tag of a snapshot by a cluster that runs on another's data, and whose backups nobody has resumed yet."""
 
@@ -135,6 +138,18 @@ def restorable_snapshots(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
     found = list(snapshots)
     contents = {snapshot.tree for snapshot in found if CONSISTENT_TAG in snapshot.tags}
     return sorted((snapshot for snapshot in found if snapshot.tree in contents), key=lambda snapshot: snapshot.at, reverse=True)
+
+
+def last_clean_snapshots(history: Iterable[Snapshot]) -> list[str]:
+    """Return the IDs of the snapshots that later unclean ones must not displace.
+
+    These are the last clean one, and the last clean one of the schedule, since a move or a user may have held tasks otherwise.
+    """
+    consistent = [snapshot for snapshot in restorable_snapshots(history) if CONSISTENT_TAG in snapshot.tags]
+    unclean_at = max((snapshot.at for snapshot in consistent if UNCLEAN_TAG in snapshot.tags), default=0)
+    clean = [snapshot for snapshot in consistent if UNCLEAN_TAG not in snapshot.tags]
+    scheduled = [snapshot for snapshot in clean if snapshot.is_scheduled]
+    return sorted({snapshot.id for snapshot in clean[:1] + scheduled[:1] if snapshot.at < unclean_at})
 
 
 IN_PROGRESS_GRACE_NS = 24 * HOUR

@@ -10,6 +10,9 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
 from stackd.base.errors import Refused
+from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.simulation.executor import FakeController
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.operations import NO_TIMEOUT, NotApplicable, accepted, operation
 from tests.explore.shapes import STACK, WEB
@@ -17,7 +20,7 @@ from tests.explore.simulated import SimulatedWorld
 
 MEMBER_OPERATIONS = {
     *("good", "crash", "sick", "stack-rollback", "drain", "drain-each", "lose-node", "kill-task", "new-leader"),
-    *("restart-members", "back-up-members", "move-member", "replace-member", "activate", "return-node"),
+    *("restart-members", "back-up-members", "pause-members", "move-member", "replace-member", "activate", "return-node"),
 }
 """The operations that are tried on these shapes."""
 
@@ -28,14 +31,30 @@ class MemberWorld(SimulatedWorld):
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
         self.may_move = set()
+        self.target = MemoryTarget()
 
     @asynccontextmanager
     async def running(self):
         with ExitStack() as patches:
-            for name, value in MemoryTarget().replacements().items():
+            for name, value in self.target.replacements().items():
                 patches.enter_context(mock.patch(name, value))
+            patches.enter_context(self._observing("pause", "paused"))
+            patches.enter_context(self._observing("resume", "resumed"))
             async with super().running():
                 yield self
+
+    def _wire_manager(self, writer, clock):
+        backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
+        return (*super()._wire_manager(writer, clock), VolumeBackupScheduler(writer, backups, clock).controller)
+
+    def _observing(self, method, event):
+        original = getattr(FakeController, method)
+
+        async def observed(controller):
+            await original(controller)
+            self.listener(event, self._processes[controller._context.id])
+
+        return mock.patch.object(FakeController, method, observed)
 
     def slot_of(self, container):
         """Name the numbered services like the slots of one, so that the checks treat both forms alike."""
@@ -66,6 +85,13 @@ async def back_up_all_at_once(run):
     await add_target(run)
     for one in run.serving():
         await run.stackd("volume", "backup", f"data-{one.slot[-1]}", "--stop")
+
+
+@member_operation("pause-members")
+async def back_up_all_with_pauses(run):
+    await add_target(run)
+    for member in run.serving():
+        await run.stackd("volume", "backup", f"data-{member.slot[-1]}")
 
 
 @member_operation("move-member", lambda run: any(one.node for one in run.serving()))

@@ -45,6 +45,9 @@ ADOPTION_SECONDS = 10.0
 lookups continue afterwards.
 """
 
+Stacks = tuple[str, ...] | None
+"""The stacks whose tasks are meant, or None for all."""
+
 
 class OutOfSequence(StackdError):
     """A manager's message is out of sequence. The session restarts with a complete set of assignments."""
@@ -93,7 +96,7 @@ class TaskSet:
         self.inventory = VolumeInventory(executor.volumes, store, lambda name: bool(self.users_of(name)))
         self._spared: list[TaskId] = []
         """Tasks that the manager doesn't know, but that keep running because their copy of a volume may be the right one."""
-        self._volume_locks: Counter[str] = Counter()
+        self._volume_locks: Counter[tuple[str, Stacks]] = Counter()
         self._leaving: list[str] = []
         self._interrupted_moves: list[str] = []
         """Volumes whose move was interrupted. They stay locked until a manager sends a complete set of assignments."""
@@ -140,23 +143,25 @@ class TaskSet:
         runner.set_restarting(not self._is_host_stopping)
         runner.reconsider()
 
-    def users_of(self, volume: str) -> list[TaskRunner]:
+    def users_of(self, volume: str, stacks: Stacks = None) -> list[TaskRunner]:
         """Return the state machines of this node's tasks that use a volume and are in a state from PREPARING to RUNNING."""
         return [
             runner
             for runner in self._runners.values()
-            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING and _uses(runner, volume)
+            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING
+            and _uses(runner, volume)
+            and _is_among(runner, stacks)
         ]
 
     @asynccontextmanager
-    async def lock_volume(self, volume: str) -> AsyncIterator[None]:
+    async def lock_volume(self, volume: str, stacks: Stacks = None) -> AsyncIterator[None]:
         """Prevent tasks from starting to use the volume inside the block."""
-        self._volume_locks[volume] += 1
+        self._volume_locks[volume, stacks] += 1
         self._wake_runners()
         try:
             yield
         finally:
-            self._volume_locks[volume] -= 1
+            self._volume_locks -= Counter([(volume, stacks)])
             self._wake_runners()
 
     @asynccontextmanager
@@ -178,16 +183,16 @@ class TaskSet:
         self._save_leaving()
 
     def _lock_until_resync(self, volume: str) -> None:
-        self._volume_locks[volume] += 1
+        self._volume_locks[volume, None] += 1
         self._interrupted_moves.append(volume)
 
     def _save_leaving(self, *volumes: str) -> None:
         self._store.save_leaving((*self._interrupted_moves, *self._leaving, *volumes))
         self._leaving.extend(volumes)
 
-    async def wait_unused(self, volume: str) -> None:
+    async def wait_unused(self, volume: str, stacks: Stacks = None) -> None:
         """Wait until no task uses the volume."""
-        while self.users_of(volume):
+        while self.users_of(volume, stacks):
             self._status_changed.clear()
             await self._status_changed.wait()
 
@@ -288,7 +293,7 @@ class TaskSet:
         if message.files or message.networks:
             self._wake_runners()
         if message.complete and self._interrupted_moves:
-            self._volume_locks.subtract(self._interrupted_moves)
+            self._volume_locks -= Counter((volume, None) for volume in self._interrupted_moves)
             self._interrupted_moves.clear()
             self._save_leaving()
             self._wake_runners()
@@ -407,7 +412,8 @@ class TaskSet:
         return any((other.stack, other.service) == service for other in stopping)
 
     def _uses_locked_volume(self, task: TaskProgress) -> bool:
-        return any(_uses(task, name) or may_get_volume(task, name) for name, locks in self._volume_locks.items() if locks > 0)
+        locked = (name for name, stacks in self._volume_locks if _is_among(task, stacks))
+        return any(_uses(task, name) or may_get_volume(task, name) for name in locked)
 
     def _on_status(self, status: TaskStatus) -> None:
         self._status_changed.set()
@@ -469,3 +475,7 @@ def _leftover(task_id: TaskId, node_id: NodeId) -> StoredTask:
 
 def _uses(task: TaskRunner | TaskProgress, data: str) -> bool:
     return data in data_names(task.assignment, task.spec, task.status) or reaches_folder(task.spec, data)
+
+
+def _is_among(task: TaskRunner | TaskProgress, stacks: Stacks) -> bool:
+    return stacks is None or task.assignment.stack in stacks

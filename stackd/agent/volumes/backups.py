@@ -166,13 +166,13 @@ class VolumeBackupRunner:
     @asynccontextmanager
     async def _quiesced(self, order: BackUp, report: ReportProgress) -> AsyncIterator[None]:
         """Pause or stop the tasks that use the volume, so that nothing writes to it inside the block."""
-        async with self._tasks.lock_volume(order.volume):
+        async with self._tasks.lock_volume(order.volume, order.held_stacks):
             if order.stops:
                 report("waiting for the volume's tasks to stop", stops=True)
-                await self._tasks.wait_unused(order.volume)
+                await self._tasks.wait_unused(order.volume, order.held_stacks)
                 yield
                 return
-            users = self._tasks.users_of(order.volume)
+            users = self._tasks.users_of(order.volume, order.held_stacks)
             if any(runner.status.state is TaskState.STARTING for runner in users):
                 reason = "a task that uses the volume is still starting"
                 raise StackdError("backup.volume.busy", reason, retry=Retry.LATER)
@@ -181,7 +181,7 @@ class VolumeBackupRunner:
                 yield
 
     async def _run_pre_backup_command(self, order: BackUp) -> None:
-        users = filter(_runs, self._tasks.users_of(order.volume))
+        users = filter(_runs, self._tasks.users_of(order.volume, order.held_stacks))
         if (access := order.access) is not None:  # other stacks may mount a host folder too
             users = filter(lambda one: one.assignment.service_id == access.service, users)
         runner = min(users, key=lambda one: one.assignment.desired is TaskState.COMPLETE, default=None)  # jobs last

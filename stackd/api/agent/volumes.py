@@ -16,6 +16,9 @@ BACKUP_FEATURE = "backup:restic"
 EXEMPT_FEATURE = "backup:exempt"
 """Feature flag of an agent that exempts manual and restored snapshots from retention."""
 
+HELD_STACKS_FEATURE = "backup:held-stacks"
+"""Feature flag of an agent that obeys `BackUp.held_stacks`."""
+
 
 class OpenRepository(Record, tag="open-repository"):
     """Request to open the backup repository, creating it if necessary."""
@@ -57,6 +60,8 @@ class BackUp(Record, tag="back-up"):
     leaves: bool = False
     tags: tuple[str, ...] = ()
     access: FolderAccess | None = None
+    held_stacks: tuple[str, ...] | None = None
+    """If set, the tasks of other stacks are neither paused, nor awaited, nor kept from starting."""
 
 
 class Restore(Record, tag="restore"):

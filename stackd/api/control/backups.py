@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.control.scopes import VOLUME_BACKUPS
+from stackd.api.control.scopes import VISIBLE_VOLUME, VOLUME_BACKUPS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import BackupView, View, WarningView
 from stackd.backup.repository import Repository
@@ -164,8 +164,8 @@ class MoveProgress(Message, frozen=True, kw_only=True):
 BACKUP_TARGETS = Unary("Control.BackupTargets", Empty, BackupTargets, needs=UserRole.VIEWER)
 ADD_BACKUP_TARGET = Unary("Control.AddBackupTarget", AddTargetRequest, BackupTargetView)
 REMOVE_BACKUP_TARGET = Unary("Control.RemoveBackupTarget", TargetRequest, Empty)
-BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS)
-SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER, scope=VOLUME_BACKUPS)
+BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER, scope=VISIBLE_VOLUME)
+SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER, scope=VISIBLE_VOLUME)
 RESTORE_VOLUME = Streaming(
     "Control.RestoreVolume", RestoreRequest, RestoreProgress, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS
 )

@@ -22,6 +22,7 @@ class Targets:
     - `objects`: networks, configs and secrets, likewise.
     - `sources`: git sources, which belong to the caller if all their stacks do.
     - `shared_sources`: sources that need only have one of the caller's stacks. The handler keeps to those stacks.
+    - `shared_volumes`: volumes of which the caller need only see one copy. The handler keeps to those copies.
     - `decrypts`: the request has files that are encrypted for the cluster's key.
     - `refused`: set if no limited user may make the request. It completes the sentence "NAME may not ...".
     """
@@ -34,6 +35,7 @@ class Targets:
     decrypts: bool = False
     refused: str = ""
     shared_sources: tuple[str, ...] = ()
+    shared_volumes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

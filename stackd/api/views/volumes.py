@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.views.base import View
+from stackd.api.views.problems import WarningView
 
 
 class BackupView(View, frozen=True, kw_only=True):
@@ -21,6 +22,8 @@ class BackupView(View, frozen=True, kw_only=True):
     held_seconds: float
     failed_at: str | None
     error: str
+    warnings: tuple[WarningView, ...] = ()
+    """The reasons why the snapshot may be less consistent than was asked for."""
 
 
 class VolumeView(View, frozen=True, kw_only=True):

@@ -1,7 +1,8 @@
 """Ownership of networks, configs, secrets and volumes, for a user who is limited to some stacks. It is derived from the state.
 
 An object of a stack belongs to that stack. A volume, or an object that was created manually, belongs to the user if its name
-starts with that of one of the user's stacks (`shop_data`) and no other stack uses it. Everything else belongs to others.
+starts with that of one of the user's stacks (`shop_data`) and no other stack uses it. So does a host folder that the user
+mounts or is allowed, unless it is another stack's data. Everything else belongs to others.
 """
 
 from __future__ import annotations
@@ -10,9 +11,12 @@ from collections.abc import Iterable
 from functools import cached_property
 
 from stackd.engine.state.deferred_changes import stacks_of_source
+from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Config, Network, Secret, Service
-from stackd.engine.state.ownership import Claims, versions_of
+from stackd.engine.state.ownership import Claims, source_of, versions_of
+from stackd.engine.state.persistent_volumes import is_folder, writable_folders
 from stackd.engine.state.slot_volumes import is_slot_of
+from stackd.engine.state.status import Volume
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, PushedImage, UserRole
 from stackd.engine.state.view import View
@@ -30,6 +34,14 @@ def limited_deployers(view: View, stack: str) -> tuple[str, ...]:
     """Return the names of the limited users who can change a stack."""
     users = (user for user in view.users.values() if user.role is not UserRole.VIEWER)
     return tuple(sorted(user.name for user in users if user.limit is not None and user.limit.covers(stack)))
+
+
+def limits_of_authors(view: View, stack: str) -> list[StackLimit]:
+    """Return the limits of the users who may have written a stack's settings. In a source's stack, that takes an override."""
+    if source_of(view, stack) and not any(service.override for service in view.services_of_stack(stack)):
+        return []
+    limits = (user.limit for user in view.users.values() if user.role is not UserRole.VIEWER)
+    return [limit for limit in limits if limit is not None and limit.covers(stack)]
 
 
 class LimitedAccess:
@@ -65,12 +77,31 @@ class LimitedAccess:
 
     def owns_volume(self, name: str) -> bool:
         """Return True if the user may mount, restore and remove a volume. `name` may be a template."""
+        if is_folder(name):
+            return self._owns_folder(name)
         if any(self.claims_of_others.on_volume(name)):
             return False
         is_mounted = any(
             claim.name == name or is_slot_of(name, claim.name, claim.service) for claim in self._own_claims.on_volume(name)
         )
         return is_mounted or self.owns_name(name.partition("{{")[0])
+
+    def _owns_folder(self, path: str) -> bool:
+        holders = {holder.service for copy in self.view.copies_of(path) for holder in copy.holders}
+        if path in self._folders_of_others or not all(self.owns_service(name) or self.owns_name(name) for name in holders):
+            return False
+        return path in self._own_folders or any(is_within(path, allowed) for allowed in self.limit.allowed)
+
+    def sees_copy(self, copy: Volume) -> bool:
+        """Return True if the user may list and back up a copy. Other stacks may have a host folder of the same path."""
+        if is_folder(copy.name) and any(self.owns_service(holder.service) for holder in copy.holders):
+            return True
+        return self.owns_volume(copy.name)
+
+    def sees_volume(self, name: str, node: str = "") -> bool:
+        """Return True if a volume is the user's, or if the user sees a copy of it, on `node` if that is given."""
+        copies = (copy for copy in self.view.copies_of(name) if node in ("", copy.node_id, copy.hostname))
+        return self.owns_volume(name) or any(map(self.sees_copy, copies))
 
     def owns_service(self, name: str) -> bool:
         """Return True if the service with this name is in one of the user's stacks."""
@@ -113,6 +144,18 @@ class LimitedAccess:
     @cached_property
     def _own_claims(self) -> Claims:
         return Claims(self.view, self.own_services)
+
+    @cached_property
+    def _own_folders(self) -> set[str]:
+        return self._folders_written_by(self.own_services)
+
+    @cached_property
+    def _folders_of_others(self) -> set[str]:
+        return self._folders_written_by(self.other_services)
+
+    def _folders_written_by(self, services: Iterable[Service]) -> set[str]:
+        rows = filter(None, (self.view.specs.get(service.spec) for service in services))
+        return {path for row in rows for path in writable_folders(row.spec)}
 
     @cached_property
     def _own_objects(self) -> set[tuple[type, str]]:

@@ -228,6 +228,10 @@ class VolumeBackup(Record):
     failed_at: Instant = Instant(0)
     error: str = ""
     restored_as: Annotated[int, since(8)] = 0
+    unheld_writers: Annotated[tuple[str, ...], since(9)] = ()
+    """Other owners' services that could write to the data during the backup."""
+    missing_members: Annotated[tuple[str, ...], since(9)] = ()
+    """The members because of whose absence the tasks were paused, and not stopped."""
 
 
 class Volume(Record, tag="volume"):

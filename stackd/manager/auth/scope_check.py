@@ -52,6 +52,7 @@ def _refused_actions(access: LimitedAccess, targets: Targets) -> Iterator[str]:
         yield targets.refused
     yield from (f'access the stack "{name}"' for name in targets.stacks if not covers(name))
     yield from (f'access the volume "{name}"' for name in targets.volumes if not access.owns_volume(name))
+    yield from (f'access the volume "{name}"' for name in targets.shared_volumes if not access.sees_volume(name))
     yield from (f'access the source "{name}"' for name in targets.sources if not access.owns_source(name))
     yield from (f'access the source "{name}"' for name in targets.shared_sources if not access.shares_source(name))
     for name in targets.services:

@@ -49,7 +49,7 @@ def is_visible(access: LimitedAccess, item: object) -> bool:
         case StackView():
             return covers(item.name)
         case VolumeView():
-            return access.owns_volume(item.name)
+            return access.sees_volume(item.name, item.node_id)
         case SourceView():
             return access.owns_source(item.name)
         case RevisionView():
@@ -91,6 +91,6 @@ def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
         nodes_ready=status.nodes_ready,
         held_back=held_back,
         problems=problems,
-        backups=tuple(backup for backup in status.backups if access.owns_volume(backup.volume)),
+        backups=tuple(backup for backup in status.backups if access.sees_volume(backup.volume, backup.node)),
         names=tuple(name for name in status.names if access.owns_service(name.service)),
     )

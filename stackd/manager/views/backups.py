@@ -14,7 +14,7 @@ from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_arguments
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
-from stackd.manager.volumes.views import backup_view
+from stackd.manager.volumes.views import backup_view, paused_warning
 
 OVERDUE_NS = HOUR
 """Time after its scheduled start by which a backup must have finished."""
@@ -56,6 +56,8 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     yield from (_pause_problem(pause, service) for pause, service in paused_schedules(view).values())
     yield from _upkeep_problems(view)
     schedules = {one.copy.key: one for one in scheduled_backups(view) if pause_of(view, one) is None}
+    for scheduled in schedules.values():
+        yield from _unclean_problem(scheduled)
     for copy in view.volumes.values():
         if copy.holders:
             due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None
@@ -63,6 +65,22 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
             name = f"the volume {copy.name} on {copy.hostname}"
             retry = f"run `stackd volume backup {copy_arguments(view, copy)}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
+
+
+def _unclean_problem(scheduled: ScheduledBackup) -> Iterator[ProblemView]:
+    copy = scheduled.copy
+    if copy.backup is None or not copy.backup.missing_members:
+        return
+    warning = paused_warning(copy, copy.backup.missing_members)
+    yield ProblemView(
+        level="know",
+        kind="warning",
+        subject=copy.name,
+        stack=scheduled.service.stack,
+        since=rfc3339(copy.backup.at),
+        what=warning.message,
+        next=warning.hint,
+    )
 
 
 def _upkeep_problems(view: View) -> Iterator[ProblemView]:

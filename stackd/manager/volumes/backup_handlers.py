@@ -34,6 +34,7 @@ from stackd.engine.state.missing_volumes import restoring_service
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on, replaced_copies
@@ -140,8 +141,8 @@ class BackupHandlers:
         if request.before and caller.role is not UserRole.ADMIN:
             hint = "omit the pre-backup command, or set it in the stack file"
             raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
-        copy = self._copy(request.volume, request.node)
-        settings = settings_of(self._view, copy)
+        copy = self._copy(request.volume, request.node, caller.limit)
+        settings = settings_of(self._view, copy, caller.limit)
         target = self._backups.target(request.to or (settings.to if settings is not None else ""), copy.backup)
         await self._surveyor.before_backup(copy, target)
         before, stops = request.before, request.stops
@@ -172,7 +173,7 @@ class BackupHandlers:
         unavailable.
         """
         capable = self._capable_nodes()
-        copies = self._copies(request.volume, request.node)
+        copies = self._copies(request.volume, request.node, caller.limit)
         here = next((copy.node_id for copy in copies if copy.node_id in capable), capable[0])
         target = self._source(request.source, request.volume, copies)
         label = snapshot_label(self._view, copies[0]) if copies else request.volume
@@ -181,6 +182,8 @@ class BackupHandlers:
         own = {one.id for copy in copies for one in own_snapshots(self._view, copy, found)}
         if request.node and copies:
             found = [one for one in found if one.id in own or one.label == label]
+        if caller.limit is not None and not LimitedAccess(self._view, caller.limit).owns_volume(request.volume):
+            found = [snapshot for snapshot in found if snapshot.id in own]
         exempt = dict.fromkeys(checkpoint_snapshots(self._view, target.name), BEFORE_UPDATE_TAG)
         exempt |= dict.fromkeys(target.restored, "restored")
         return backups.Snapshots(
@@ -303,8 +306,8 @@ class BackupHandlers:
             )
         return nodes.pop()
 
-    def _copy(self, name: str, node: str) -> Volume:
-        copies = self._copies(name, node)
+    def _copy(self, name: str, node: str, limit: StackLimit | None = None) -> Volume:
+        copies = self._copies(name, node, limit)
         if "{{" in name:
             hint = "name one replica's volume, as `stackd volume ls` lists it"
             raise Refused(
@@ -321,12 +324,14 @@ class BackupHandlers:
             raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")
         return copies[0]
 
-    def _copies(self, name: str, node: str) -> list[Volume]:
+    def _copies(self, name: str, node: str, limit: StackLimit | None = None) -> list[Volume]:
         """Return the per-node records of the local volumes called `name`, optionally only on `node`. If services use any of
         them, return only those.
         """
         found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
         found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
+        if limit is not None:
+            found = list(filter(LimitedAccess(self._view, limit).sees_copy, found))
         return [copy for copy in found if copy.holders] or found
 
 

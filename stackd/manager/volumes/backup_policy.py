@@ -38,6 +38,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_data import data_of_slot, kept_volumes
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -59,12 +60,17 @@ class ScheduledBackup(NamedTuple):
     settings: BackupSettings
 
 
-def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
-    """Yield each volume that has a backup schedule, once per node that has it, even if several services use it."""
+def scheduled_backups(view: View, limit: StackLimit | None = None) -> Iterator[ScheduledBackup]:
+    """Yield each volume that has a backup schedule, once per node that has it, even if several services use it.
+
+    With `limit`, only the schedules of those stacks count.
+    """
     seen: set[str] = set()
     for service in sorted((one for one in view.services.values() if one.settings.backup), key=lambda one: one.name):
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
+            continue
+        if limit is not None and not limit.covers(service.stack):
             continue
         for name in _scheduled_data(view, service, row.spec):
             for copy in view.copies_of(name):
@@ -84,9 +90,9 @@ def _settings_for(copy: Volume, settings: BackupSettings) -> BackupSettings:
     return replace(settings, before="", stops=False) if copy.target and settings.before else settings
 
 
-def settings_of(view: View, copy: Volume) -> BackupSettings | None:
+def settings_of(view: View, copy: Volume, limit: StackLimit | None = None) -> BackupSettings | None:
     """Return the backup settings of the service that uses a volume on one node, or None if it has none."""
-    return next((one.settings for one in scheduled_backups(view) if one.copy.key == copy.key), None)
+    return next((one.settings for one in scheduled_backups(view, limit) if one.copy.key == copy.key), None)
 
 
 def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:

@@ -11,6 +11,7 @@ import msgspec
 
 from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots, ListSnapshots
 from stackd.backup.histories import is_forked
+from stackd.backup.snapshots import last_clean_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import (
@@ -118,7 +119,12 @@ class VolumeBackupScheduler:
         try:
             target = await self._checked_target(backup.copy, target_name)
             steps = self._backups.back_up(
-                backup.copy, target, SYSTEM, before=backup.settings.before, stops=backup.settings.stops
+                backup.copy,
+                target,
+                SYSTEM,
+                before=backup.settings.before,
+                stops=backup.settings.stops,
+                stack=backup.service.stack,
             )
             async for _ in steps:
                 pass
@@ -184,7 +190,7 @@ class VolumeBackupScheduler:
             return
         status = view.node_statuses.get(copy.node_id)
         features = status.description.features if status is not None else ()
-        exempt = (*target.restored, *needed_snapshots(view, target.name))
+        exempt = (*target.restored, *needed_snapshots(view, target.name), *last_clean_snapshots(own))
         if (exempt and EXEMPT_FEATURE not in features) or (len(own) < len(found) and LEVEL_7_SPECS not in features):
             log.warning("keeping all snapshots until the node is upgraded: volume=%s node=%s", copy.name, copy.hostname)
             return

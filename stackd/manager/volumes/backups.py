@@ -16,11 +16,13 @@ import msgspec
 from stackd.api.agent.volumes import BACKUP_FEATURE, AddPointer, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.pointers import is_pointer
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
+from stackd.backup.snapshots import MANUAL_TAG, UNCLEAN_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
+from stackd.engine.admit.commands.member_stops import MEMBER_MISSING, members_preventing_stop
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, ReportUpkeep, RestartVolumeUsers
+from stackd.engine.slots.data_users import find_data_users
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.data_history import (
     data_history,
@@ -52,6 +54,7 @@ from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.choice import Choice
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.folders import folder_access
+from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks, unheld_writers
 from stackd.manager.volumes.histories import own_snapshots, pointer_of, snapshot_tags
 from stackd.manager.volumes.member_holds import MemberHold
 from stackd.manager.volumes.owners import is_trial
@@ -60,12 +63,19 @@ from stackd.manager.volumes.targets import unseal_target
 POINTER_WAIT_SECONDS = 20.0
 """Time for which a command waits for its pointers. After it, the backup scheduler writes them."""
 
+BACKUP_ATTEMPTS = 3
+"""Number of times that a backup begins, if members keep going missing just before it would stop its tasks."""
+
 _NAME_TAKEN = "backup.volume.exists"
 
 _CLEAN_FAILURES = ("backup.repository.", "backup.restic.", "backup.snapshot.", "backup.volume.busy", "backup.folder.")
 """Error code prefixes of failed restores that the node has cleaned up after. After any other error, partly restored volumes may
 remain.
 """
+
+
+class _StopRefused(Refused):
+    """A member went missing during a backup's first pass, so the backup has to begin again."""
 
 
 class Opener(Protocol):
@@ -150,55 +160,97 @@ class VolumeBackups:
         stops: bool = False,
         manual: bool = False,
         occasion: str = "",
+        stack: str = "",
     ) -> AsyncGenerator[str | VolumeBackup]:
         """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored.
 
-        A `manual` snapshot is exempt from retention. `occasion` is the tag of any other that is not scheduled.
+        A `manual` snapshot is exempt from retention. `occasion` is the tag of any other that is not scheduled. `stack` is
+        set if its settings ask for the backup, and not a user.
         """
         copy = self._view.volumes.get(copy.key) or copy
         check_undisputed(self._view, copy, "back up")
         tags = (*([MANUAL_TAG] if manual else ()), *([dump_tag(dump_of(self._view, copy, before))] if before else ()))
-        known = copy.backup
-        # A snapshot without changes relies on its parent, so that must be one which no other history can expire.
-        is_first = copy.identity is not None and copy.identity.generation > 1 and not copy.identity.backups
-        is_same = known and known.target == target.name and known.at > data_history(self._view).restored_at and not is_first
+        stacks = held_stacks(self._view, principal, stack)
         operation = BackUp(
             volume=copy.name,
             label=snapshot_label(self._view, copy),
-            parent=known.snapshot if known is not None and is_same else "",
+            parent=_parent_snapshot(self._view, copy, target),
             before=before,
             stops=stops,
             tags=(*tags, *filter(None, [occasion]), *snapshot_tags(self._view, copy)),
-            access=folder_access(self._view, copy.name, copy.node_id),
+            access=folder_access(self._view, copy.name, copy.node_id, stacks),
+            held_stacks=stacks,
         )
-        try:
-            check_users_known(self._view, copy, "back up")
-            made: BackupResult | None = None
-            reports = self.operations(copy.node_id).run(self.unseal(target), operation)
-            async with aclosing(MemberHold(self._view, self._command, copy, is_backup=True)) as hold, aclosing(reports):
-                if stops or not before:  # a dump needs no pause
-                    async for reason in hold.wait():
-                        yield reason
+        backup = None
+        for attempt in range(1, BACKUP_ATTEMPTS + 1):
+            try:
+                async with aclosing(self._attempt_backup(copy, target, operation, principal)) as steps:
+                    async for step in steps:
+                        if isinstance(step, str):
+                            yield step
+                        else:
+                            backup = step
+                break
+            except StackdError as error:
+                if not isinstance(error, _StopRefused) or attempt == BACKUP_ATTEMPTS:
+                    await self.record_failure(copy, target.name, error, principal)
+                    raise
+        assert backup is not None
+        await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=backup, principal=principal))
+        stored = copy_on(self._view, copy.name, copy.node_id).backup or backup
+        await self.publish_now(copy.name)
+        yield msgspec.structs.replace(backup, at=stored.at)
+
+    async def _attempt_backup(
+        self, copy: Volume, target: BackupTarget, operation: BackUp, principal: Principal
+    ) -> AsyncGenerator[str | VolumeBackup]:
+        """Run a backup in its member's turn. While another member is missing, pause the tasks instead of stopping them."""
+        check_users_known(self._view, copy, "back up")
+        operations = self.operations(copy.node_id)
+        made: BackupResult | None = None
+        writers: tuple[str, ...] = ()
+        missing: tuple[str, ...] = ()
+        async with aclosing(MemberHold(self._view, self._command, copy, is_backup=True)) as hold:
+            if not operation.before:  # a dump needs no pause
+                async for reason in hold.wait():
+                    yield reason
+                check_node_spares_others(self._view, copy, operation.held_stacks)
+                writers = unheld_writers(self._view, copy, operation.held_stacks)
+            if operation.stops:
+                users = find_data_users(self._view, copy.node_id, [copy.name], operation.held_stacks)
+                missing = members_preventing_stop(self._view, copy.node_id, users)
+            if missing:
+                operation = msgspec.structs.replace(operation, stops=False, tags=(*operation.tags, UNCLEAN_TAG))
+            async with aclosing(operations.run(self.unseal(target), operation)) as reports:
                 async for report in reports:
-                    await self._stop_users(report, copy.name, copy.node_id, "its volume is being backed up", principal)
+                    if report.stops:
+                        await self._stop_for_backup(copy, operation.held_stacks, principal)
                     if report.step:
                         yield report.step
                     made = report.made
-            assert made is not None
-        except StackdError as error:
-            await self.record_failure(copy, target.name, error, principal)
-            raise
-        backup = VolumeBackup(
+        assert made is not None
+        yield VolumeBackup(
             target=target.name,
             snapshot=made.snapshot,
             size_bytes=made.size_bytes,
             added_bytes=made.added_bytes,
             held_ns=made.held_ns,
+            unheld_writers=writers,
+            missing_members=missing if made.held_ns else (),  # unchanged data needed no pause
         )
-        await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=backup, principal=principal))
-        await self.publish_now(copy.name)
-        kept = self._view.volumes.get(copy.key)
-        yield kept.backup if kept is not None and kept.backup is not None else backup
+
+    async def _stop_for_backup(self, copy: Volume, stacks: tuple[str, ...] | None, principal: Principal) -> None:
+        check_node_spares_others(self._view, copy, stacks)
+        reason = "its volume is being backed up"
+        stop = RestartVolumeUsers(
+            name=copy.name, node=copy.node_id, reason=reason, principal=principal, stacks=stacks, is_backup=True
+        )
+        try:
+            await self._command(stop)
+        except StackdError as error:
+            if error.code == MEMBER_MISSING:
+                raise _StopRefused(error.code, error.message) from error
+            raise
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
         """Return the restorable snapshots of the volume `label` and its other copies, or of all volumes for "", newest first.
@@ -272,7 +324,7 @@ class VolumeBackups:
         reports = self.run_restore(record, target, replaces=not beside)
         async with aclosing(reports):
             async for report, into in reports:
-                await self._stop_users(report, name, node_id, "its volume is being restored", principal)
+                await self._stop_for_restore(report, name, node_id, principal)
                 if report.step:
                     yield report.step
                 kept = into if report.kept else ""
@@ -309,7 +361,7 @@ class VolumeBackups:
         first = Restore(snapshot=saved.snapshot, into=into, over=saved.name, token=token)
         async with aclosing(self.run_restore(record, target, replaces=True, first=first)) as reports:
             async for report, name in reports:
-                await self._stop_users(report, saved.name, volume.node_id, "its volume is being restored", principal)
+                await self._stop_for_restore(report, saved.name, volume.node_id, principal)
                 into = name
         await self.publish_now(saved.name)
         return into
@@ -385,9 +437,21 @@ class VolumeBackups:
             if error.code != "volume.unused":
                 raise
 
-    async def _stop_users(self, report: VolumeReport, name: str, node_id: NodeId, why: str, principal: Principal) -> None:
+    async def _stop_for_restore(self, report: VolumeReport, name: str, node_id: NodeId, principal: Principal) -> None:
         if report.stops:
+            why = "its volume is being restored"
             await self._command(RestartVolumeUsers(name=name, node=node_id, reason=why, principal=principal))
+
+
+def _parent_snapshot(view: View, copy: Volume, target: BackupTarget) -> str:
+    """Return the snapshot on which a backup may rely if nothing has changed, or "" if it must hold its tasks anyway."""
+    known = copy.backup
+    if known is None or known.target != target.name or known.missing_members:
+        return ""
+    is_first = copy.identity is not None and copy.identity.generation > 1 and not copy.identity.backups
+    if is_first or known.at <= data_history(view).restored_at:
+        return ""  # another history could expire it
+    return known.snapshot
 
 
 def _unpublished_copies(view: View, volume: str) -> dict[Volume, VolumeBackup]:

@@ -84,7 +84,9 @@ class CheckpointTaker:
         target = self._backups.target(settings.to if settings else "", copy.backup)
         self._backups.operations(copy.node_id)  # a node that is reconnecting is no failed backup
         await self._surveyor.before_backup(copy, target)
-        steps = self._backups.back_up(copy, target, SYSTEM, stops=bool(settings and settings.stops), occasion=BEFORE_UPDATE_TAG)
+        steps = self._backups.back_up(
+            copy, target, SYSTEM, stops=bool(settings and settings.stops), occasion=BEFORE_UPDATE_TAG, stack=stack
+        )
         (made,) = [step async for step in steps if isinstance(step, VolumeBackup)]
         lineage = identity_of(copy).lineage
         return SavedVolume(name=copy.name, lineage=lineage, target=target.name, snapshot=made.snapshot, at=made.at)

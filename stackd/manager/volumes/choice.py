@@ -11,11 +11,11 @@ from stackd.backup.pointers import current_snapshots, follow_pointers, is_pointe
 from stackd.backup.snapshots import Snapshot, short_id
 from stackd.base.errors import Refused
 from stackd.engine.state.declared_entries import managing_source
+from stackd.engine.state.limited_access import limits_of_authors
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
-from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import identity_of
 from stackd.manager.volumes.histories import cluster_ids, is_ours, later_trials, own_snapshots, pointer_of, recorded_snapshot
@@ -126,8 +126,7 @@ def _rebuilt_clusters(view: View, service: Service | None, listing: Sequence[Sna
 def _why_attended(view: View, service: Service, entry: Snapshot, listing: Sequence[Snapshot]) -> str:
     """Return why a person has to decide whether a service starts on a snapshot, or ""."""
     source, snapshot = source_of(view, service.stack), next(one for one in listing if one.id == entry.id)
-    limits = (user.limit for user in view.users.values() if user.limit is not None and user.role is not UserRole.VIEWER)
-    if (not source or service.override) and any(limit.covers(service.stack) for limit in limits):
+    if limits_of_authors(view, service.stack):
         return "a limited user may have named this volume, so an admin has to restore it"
     if snapshot.source is None:
         origin = "an earlier release"

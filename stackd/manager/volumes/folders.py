@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -14,6 +14,7 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.backup_folders import backup_folders, backup_folders_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on, reports_data
@@ -21,17 +22,27 @@ from stackd.manager.core.lookup import node_name
 from stackd.spec.stack import BackupSettings, MountType, WhenLost
 
 
-def folder_access(view: View, name: str, node_id: NodeId) -> FolderAccess | None:
-    """Return what a node needs to check a host folder, or None for a volume. Raises Refused unless a service backs it up.
+def service_backing_up(view: View, copy: Volume, stacks: Collection[str] | None = None) -> Service | None:
+    """Return the service, from `stacks` if that is given, whose backup settings name a host folder.
 
-    The same path may be another service's data on another node, so a folder in use must be named by one of its own users.
+    The same path may be another service's data on another node, so a folder in use must be named by one of its own users. The
+    first by name wins, as for the schedule, so that a `before` command runs in the service that has it.
     """
+    services: Iterable[Service] = view.services.values()
+    if copy.holders:
+        services = filter(None, (view.service_named(holder.service) for holder in copy.holders))
+    permitted = [service for service in services if stacks is None or service.stack in stacks]
+    permitted.sort(key=lambda service: service.name)
+    versions = (*permitted, *(service.submitted for service in permitted))
+    return next((version for version in versions if copy.name in backup_folders_of(view, version)), None)
+
+
+def folder_access(view: View, name: str, node_id: NodeId, stacks: Collection[str] | None = None) -> FolderAccess | None:
+    """Return what a node needs to check a host folder, or None for a volume. Raises Refused unless a service backs it up."""
     if not is_folder(name):
         return None
-    users = {one.service for one in copy_on(view, name, node_id).holders}
-    versions = (one for row in view.services.values() if row.name in users or not users for one in (row, row.submitted))
     failure = f"cannot back up or restore the host folder {name} on {node_name(view, node_id)}"
-    if (service := next((one for one in versions if name in backup_folders_of(view, one)), None)) is None:
+    if (service := service_backing_up(view, copy_on(view, name, node_id), stacks)) is None:
         hint = f"add `folders: [{name}]` to `x-stackd.backup` of the service that writes to it"
         raise Refused("backup.folder.refused", f"{failure}: no backup settings name it", hint=hint)
     if not reports_data(view, node_id):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from stackd.api.views import BackupView, VolumeView, rfc3339
+from collections.abc import Iterator, Sequence
+
+from stackd.api.views import BackupView, VolumeView, WarningView, rfc3339
 from stackd.base.time import SECOND
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_data import users_of
@@ -54,4 +56,31 @@ def backup_view(copy: Volume | None, backup: VolumeBackup) -> BackupView:
         held_seconds=round(backup.held_ns / SECOND, 2),
         failed_at=rfc3339(backup.failed_at),
         error=backup.error,
+        warnings=tuple(_backup_warnings(copy, backup)) if copy is not None else (),
+    )
+
+
+def _backup_warnings(copy: Volume, backup: VolumeBackup) -> Iterator[WarningView]:
+    if backup.unheld_writers:
+        yield unheld_warning(copy, backup.unheld_writers)
+    if backup.missing_members:
+        yield paused_warning(copy, backup.missing_members)
+
+
+def unheld_warning(copy: Volume, writers: Sequence[str]) -> WarningView:
+    return WarningView(
+        message=(
+            f"a backup of {copy.name} on {copy.hostname} may be inconsistent: {', '.join(writers)} can write there, "
+            "and a limited user's backup doesn't interrupt other stacks"
+        ),
+        hint="ask an admin to mount it read-only in those services, or back up a dump with `backup.before`",
+    )
+
+
+def paused_warning(copy: Volume, missing: Sequence[str]) -> WarningView:
+    names = ", ".join(missing)
+    verb = "was" if len(missing) == 1 else "were"
+    return WarningView(
+        message=f"the backup of {copy.name} paused its tasks instead of stopping them, because {names} {verb} missing",
+        hint="back it up again when all members are back, because this snapshot lacks what the tasks kept only in memory",
     )

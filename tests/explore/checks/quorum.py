@@ -1,4 +1,4 @@
-"""Guarantee 12: stackd stops a serving member only while all others serve, and each member stays on its own data."""
+"""Guarantee 12: stackd stops or pauses a serving member only while all others serve, and each member stays on its own data."""
 
 import math
 
@@ -6,6 +6,8 @@ from tests.explore.checks.check import KILLED, STOPPED, Check
 
 NOTICE_SECONDS = 1
 """Enough for a node's report, and for the end of a stop that had already begun."""
+
+PAUSE_SECONDS_MAX = 60
 
 
 class Quorum(Check):
@@ -15,6 +17,8 @@ class Quorum(Check):
         super().__init__(run)
         self._homes = {}
         self._failed_at = -math.inf
+        self._killed_slots = set()
+        self._paused_at = {}
 
     @staticmethod
     def applies_to(shape):
@@ -25,14 +29,33 @@ class Quorum(Check):
         self.require(is_home or process.slot in self.world.may_move, "a member leaves its data", process)
 
     def exited(self, process):
+        self._paused_at.pop(process.slot, None)
         if process.exit_code == KILLED:
             self._failed_at = self.world.now()
-        elif process.exit_code == STOPPED and process.healthy_at <= self.world.now():
+            self._killed_slots.add(process.slot)
+        elif process.exit_code == STOPPED:
             is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "once the managers know of it")
-            needed = self.shape.replicas - self.shape.parallelism - is_unknown - self._ignored_by_backups()
-            self.require(len(self.run.serving()) >= needed, "a member stops while another is missing", process)
+            self._check_others(process, is_unknown, "a member stops while another is missing")
 
-    def _ignored_by_backups(self):
-        is_backing_up = any("backup" in one.arguments and one.exit_code is None for one in self.run.commands)
-        is_broken = not all(one.is_good for one in self.run.commits.values())
-        return self.exempt(is_backing_up * (len(self.run.lost) + is_broken), "Backups go on while a member is lost or broken")
+    def paused(self, process):
+        killed = self._killed_slots - {member.slot for member in self.run.serving()}
+        is_broken = not all(release.is_good for release in self.run.commits.values())
+        excused = self.exempt(len(killed) + is_broken, "Backups go on while a member is lost or broken")
+        self._check_others(process, excused, "a member is paused while another is missing")
+        self._paused_at[process.slot] = self.world.now()
+
+    def resumed(self, process):
+        self._check_pauses()
+        self._paused_at.pop(process.slot, None)
+
+    async def settled(self):
+        self._check_pauses()
+
+    def _check_others(self, process, excused, violation):
+        if process.healthy_at <= self.world.now():
+            others = [member for member in self.run.serving() if member is not process and member.slot not in self._paused_at]
+            self.require(len(others) >= self.shape.replicas - self.shape.parallelism - excused, violation, process)
+
+    def _check_pauses(self):
+        for slot, since in self._paused_at.items():
+            self.require(self.world.now() - since <= PAUSE_SECONDS_MAX, "a member stays paused", slot)

@@ -68,14 +68,14 @@ class FakeNode:
 
     # Task set interface.
 
-    def users_of(self, volume: str) -> list[Any]:
+    def users_of(self, volume: str, stacks: object = None) -> list[Any]:
         return self._workers
 
     @asynccontextmanager
-    async def lock_volume(self, volume: str) -> AsyncGenerator[None]:
+    async def lock_volume(self, volume: str, stacks: object = None) -> AsyncGenerator[None]:
         yield
 
-    async def wait_unused(self, volume: str) -> None:
+    async def wait_unused(self, volume: str, stacks: object = None) -> None:
         self.stopped += 1
         self._workers = []
 

@@ -199,7 +199,8 @@ def test_lost_member_holds_up_a_move_but_no_backup(db):
     db.rounds(5)
     assert not db.hold(1)
     assert db.hold(1, is_backup=True)
-    stop = RestartVolumeUsers(name=db.view.volumes_on("node1")[0].name, node="node1", reason="backup", principal=TEST_USER)
+    stop = RestartVolumeUsers(name=db.view.volumes_on("node1")[0].name, node="node1", reason="restore", principal=TEST_USER)
+    assert db.submit(replace(stop, is_backup=True)).code == "volume.member_missing"
     assert not isinstance(db.submit(stop), Rejected)
 
 

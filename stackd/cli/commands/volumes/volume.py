@@ -36,7 +36,7 @@ from stackd.base.time import Duration
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
-from stackd.cli.render.formats import document, list_document, table
+from stackd.cli.render.formats import document, list_document, table, warning_lines
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_volume, volume_table
@@ -163,6 +163,8 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
             _print_step(invocation, update.step)
             result = update.backup or result
     assert result is not None
+    for line in warning_lines(result.warnings):
+        click.echo(line, err=True)
     click.echo(document("Backup", result) if invocation.as_json else _format_backup(result))
 
 

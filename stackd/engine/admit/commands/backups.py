@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.base.ids import NodeId, ServiceId
+from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.backup_upkeep import begin_trial, end_trial, request_pointers
+from stackd.engine.admit.commands.member_stops import MEMBER_MISSING, members_preventing_stop
 from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import (
     Applied,
@@ -19,10 +20,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.schedule.fit import why_unfit
+from stackd.engine.slots.data_users import DataUser, find_data_users
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import is_live
-from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
 from stackd.engine.state.data_history import (
     data_history,
@@ -35,11 +35,12 @@ from stackd.engine.state.data_identity import (
 )
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import data_of_task, users_of
-from stackd.engine.state.task_state import is_terminal
-from stackd.engine.state.values import PauseReason
+from stackd.engine.state.task_data import users_of
+from stackd.engine.state.values import PauseReason, Principal
+from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import (
     as_next_generation,
     copy_on,
@@ -220,32 +221,43 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
         draft.put(msgspec.structs.replace(target_copy, holders=copy.holders, since=since, backup=copy.backup))
         draft.put(msgspec.structs.replace(copy, holders=()))
         draft.event("volume.moved", name, f"volume moved from {copy.hostname} to {hostname}", principal=given.principal)
-    _restart(draft, dirty, given.node, given.names, "the task's volume was moved to another node")
+    users = find_data_users(draft, given.node, given.names)
+    _check_owners(draft, given.principal, given.names[0], users)
+    _restart(draft, dirty, users, "the task's volume was moved to another node")
     dirty.capacity_changed = True  # retry pending tasks, such as those evicted from a drained node
     return Applied(changed=True, version=draft.next_version)
 
 
 def restart_volume_users(draft: Draft, dirty: Dirty, given: RestartVolumeUsers) -> Applied:
-    """Restart the tasks that use a volume on a node."""
-    for service in _restart(draft, dirty, given.node, (given.name,), given.reason):
+    """Restart the tasks that use a volume on a node. Raises Refusal if one of them must keep running."""
+    users = find_data_users(draft, given.node, [given.name], given.stacks)
+    _check_owners(draft, given.principal, given.name, users)
+    if given.is_backup and (missing := members_preventing_stop(draft, given.node, users)):
+        raise Refusal(MEMBER_MISSING, f"cannot stop the tasks of {given.name} for a backup: {missing[0]} is missing")
+    for service in _restart(draft, dirty, users, given.reason):
         draft.event("service.restarted", service.name, given.reason, stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
-def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...], reason: str) -> list[Service]:
-    """Replace the tasks on a node that use any of `volumes`, regardless of their restart policy. Return their services.
+def _check_owners(view: View, principal: Principal, name: str, users: list[DataUser]) -> None:
+    """Raise Refusal if a limited user would stop another stack's task. It may have arrived since the request was authorized."""
+    if (limit := limit_of(view, principal)) is None:
+        return
+    for user in users:
+        if not limit.covers(user.service.stack):
+            message = f"cannot stop {user.service.name}, which uses {name}: {principal.name} is limited to the stacks {limit}"
+            raise Refusal("policy.limit", message, "ask an admin to run the command")
+
+
+def _restart(draft: Draft, dirty: Dirty, users: list[DataUser], reason: str) -> list[Service]:
+    """Replace tasks, regardless of their restart policy. Return their services.
 
     A one-off command is stopped instead, because it must not run twice.
     """
     affected: dict[ServiceId, set[SlotKey]] = {}
     restarted = []
-    for task in draft.tasks_of_node(node):
-        uses = not set(volumes).isdisjoint(data_of_task(draft, task))
-        uses = uses or (
-            (row := draft.specs.get(task.spec)) is not None and any(reaches_folder(row.spec, name) for name in volumes)
-        )
-        if uses and is_live(task) and not is_terminal(draft.status_of(task.id).state):
-            affected.setdefault(task.service_id, set()).add(slot_key(task))
+    for user in users:
+        affected.setdefault(user.service.id, set()).add(slot_key(user.task))
     for service_id in sorted(affected):
         service = draft.services.get(service_id)
         if service is None or service.removing:

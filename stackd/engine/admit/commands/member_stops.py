@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
@@ -9,6 +11,7 @@ from stackd.base.time import MINUTE, Duration, after
 from stackd.engine.admit.inputs import Applied, HoldCopy
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.orchestrate.member_waits import bound_members, members_on
+from stackd.engine.slots.data_users import DataUser
 from stackd.engine.slots.members import Member, describe_override, describe_wait, names_of
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.state.dirty import Dirty
@@ -57,6 +60,12 @@ def hold_copy(draft: Draft, dirty: Dirty, given: HoldCopy) -> Applied:
     draft.put(replace(copy, holds=holds))
     dirty.mark_waiting(row.id for holder in copy.holders if (row := draft.service_named(holder.service)) is not None)
     return Applied(changed=holds != copy.holds)
+
+
+def members_preventing_stop(view: View, node_id: NodeId, users: Sequence[DataUser]) -> tuple[str, ...]:
+    """Return the names of the missing members because of which a backup may only pause these tasks."""
+    tasks = [user.task for user in users]
+    return tuple(member.name for members in members_on(view, node_id) for member in awaited_members(members, tasks))
 
 
 def _is_returning(view: View, member: Member) -> bool:

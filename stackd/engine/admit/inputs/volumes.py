@@ -44,6 +44,9 @@ class RestartVolumeUsers(Record):
     node: NodeId
     reason: str
     principal: Principal
+    stacks: tuple[str, ...] | None = None
+    """If set, the tasks of other stacks keep running."""
+    is_backup: bool = False
 
 
 class MoveVolumes(Record):

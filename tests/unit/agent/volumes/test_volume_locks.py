@@ -57,6 +57,19 @@ def test_new_task_waits_until_its_volume_is_unlocked() -> None:
     run_with_task_set(story)
 
 
+def test_a_lock_for_some_stacks_neither_blocks_nor_awaits_the_others() -> None:
+    async def story(tasks: TaskSet, states: dict[str, TaskState]) -> None:
+        async with tasks.lock_volume("shop_data", ("blog",)):
+            task = an_assignment("t1", spec=DATABASE)
+            tasks.apply(assignments(1, task, specs=[DATABASE]))
+            await until(lambda: states.get("t1") is TaskState.RUNNING)
+            assert not tasks.users_of("shop_data", ("blog",))
+            assert tasks.users_of("shop_data", (task.stack,))
+            await tasks.wait_unused("shop_data", ("blog",))
+
+    run_with_task_set(story)
+
+
 def test_volume_stays_locked_after_an_interrupted_move_until_a_manager_resends_all_assignments() -> None:
     async def until_it_is_over(tasks: TaskSet) -> None:
         async with tasks.lock_for_move("shop_data"):

@@ -1,0 +1,95 @@
+"""A limited user reaches the user's own host folders, and never interrupts another stack for them."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.agent.volumes import HELD_STACKS_FEATURE, BackUp
+from stackd.base.errors import Refused
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import PutUser, RestartVolumeUsers
+from stackd.engine.state.limited_access import LimitedAccess
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.manager.volumes.folders import folder_access
+from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks, unheld_warnings
+from stackd.spec.stack import BackupSettings
+from tests.support.builders.engine import settings
+from tests.unit.engine.test_task_data import FOLDER, NAMED, DataCluster
+from tests.unit.engine.test_volumes import a_database
+from tests.unit.manager.volumes.test_backup_handlers import beside
+from tests.unit.manager.volumes.test_backup_pauses import schedule, scheduled_work
+
+LIMIT = StackLimit(stacks=("shop",), allowed=("/srv",))
+CI = Principal(kind=PrincipalKind.CERTIFICATE, name="ci")
+ADD_CI = PutUser(name="ci", role=UserRole.DEPLOYER, principal=SYSTEM, limit=LIMIT)
+BACKED_UP = settings(backup=BackupSettings(schedule="@daily", folders=("/data",)))
+AROUND = replace(FOLDER, source="//srv/")
+
+
+def neighbours(own, other, other_settings=None):
+    """Return a node on which the user's stack shop, and the stack files, have one mount each."""
+    cluster = DataCluster(1)
+    cluster.deploy(("share", a_database("v1", other), other_settings or settings()), stack="files")
+    cluster.start(own, BACKED_UP)
+    cluster.submit(ADD_CI)
+    return cluster
+
+
+@pytest.mark.parametrize(("own", "other", "name"), [(FOLDER, AROUND, "/srv/db"), (NAMED, NAMED, "shop_data")])
+def test_a_backup_stops_only_the_users_tasks_and_a_restore_is_refused(own, other, name):
+    cluster = neighbours(own, other)
+    share = cluster.live("files_share")
+    database = cluster.live("shop_web")
+    stop = RestartVolumeUsers(name=name, node="node1", reason="test", principal=CI)
+    assert cluster.submit(stop).code == "policy.limit"
+
+    cluster.submit(replace(stop, stacks=held_stacks(cluster.view, CI, "")))
+    cluster.rounds(10, SECOND)
+    assert cluster.live("files_share") == share
+    assert cluster.live("shop_web") != database
+    (warning,) = unheld_warnings(cluster.view, "shop")
+    assert "files_share can write there" in warning.message
+
+
+@pytest.mark.parametrize("other", [replace(FOLDER, read_only=True), replace(FOLDER, source="/srv/db2")])
+def test_a_neighbour_that_cannot_write_there_causes_no_warning(other):
+    assert not list(unheld_warnings(neighbours(FOLDER, other).view, "shop"))
+
+
+def test_a_schedule_is_limited_once_a_limited_user_can_change_it():
+    async def story(manager, node):
+        async def held():
+            return {work.held_stacks for work in await scheduled_work(manager, node) if isinstance(work, BackUp)}
+
+        node.snapshots = ()
+        await schedule(manager)
+        await manager.submit(replace(ADD_CI, name="guest", role=UserRole.VIEWER, limit=StackLimit(stacks=("shop",))))
+        assert await held() == {None}
+        await manager.submit(ADD_CI)
+        assert await held() == {("shop",)}
+
+    beside(story)
+
+
+def test_an_older_node_is_not_asked_to_spare_a_task():
+    cluster = neighbours(FOLDER, AROUND)
+    (copy,) = cluster.view.copies_of("/srv/db")
+    with pytest.raises(Refused, match="would interrupt files_share"):
+        check_node_spares_others(cluster.view, copy, ("shop",))
+    cluster.describe_node(1, features=(HELD_STACKS_FEATURE,))
+    check_node_spares_others(cluster.view, copy, ("shop",))
+
+
+def test_the_user_owns_its_folder_but_not_the_one_around_it():
+    access = LimitedAccess(neighbours(FOLDER, AROUND).view, LIMIT)
+    assert access.owns_volume("/srv/db")
+    assert not access.sees_volume("/srv")
+    assert not access.sees_volume("/home")
+
+
+def test_a_folder_of_two_stacks_is_only_backed_up_and_through_the_users_own_service():
+    view = neighbours(FOLDER, FOLDER, BACKED_UP).view
+    access = LimitedAccess(view, LIMIT)
+    assert access.sees_volume("/srv/db")
+    assert not access.owns_volume("/srv/db")
+    assert folder_access(view, "/srv/db", "node1", ("shop",)).service == view.service_named("shop_web").id
