@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -194,16 +195,20 @@ class Restic:
         *,
         low_priority: bool = False,
         on_progress: Callable[[float], None] = lambda _share: None,
+        exclude: str = "",
     ) -> SnapshotResult:
         """Back up a volume's directory as a restic snapshot, stored under the directory's own name.
 
         `label` identifies the volume (restic's `--host`). `parent` is an earlier snapshot to compare with. `low_priority`
         lowers restic's CPU priority and memory use and tolerates unreadable files. `on_progress` receives the completed
-        fraction.
+        fraction. `exclude` is a pattern of the entries directly in the directory that are left out.
         """
         if not folder.is_dir():  # restic 0.14 would report success without creating a snapshot
             raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
         words = ["--host", label, *(word for tag in tags for word in ("--tag", tag)), "--", folder.name]
+        if exclude:
+            literal_path = re.sub(r"[\\*?[]", r"\\\g<0>", str(folder.parent.resolve() / folder.name))
+            words.insert(0, f"--exclude={literal_path}/{exclude}")
         run = partial(self._run_backup, "backup", folder=folder.parent, low_priority=low_priority, on_progress=on_progress)
         parent_option = ["--parent", parent] if parent else []
         try:

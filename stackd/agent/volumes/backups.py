@@ -15,6 +15,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -23,7 +24,7 @@ from stackd.agent.executor.exec import ExecCommand
 from stackd.agent.executor.monitor.kernel import rename_exchange
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
-from stackd.agent.volumes.host_folders import HostFolder, refusal
+from stackd.agent.volumes.host_folders import RESTORE_LEFTOVERS, HostFolder, refusal
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, BackupResult, Restore
 from stackd.backup.restic import Restic, SnapshotResult
@@ -96,22 +97,24 @@ class VolumeBackupRunner:
         async with self._opened(order) as folder:
             tags = (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
+            exclude = RESTORE_LEFTOVERS if is_folder(order.volume) else ""
+            read = partial(restic.back_up, folder, order.label, exclude=exclude)
             if order.before:
                 report("running the pre-backup command")
                 await self._run_pre_backup_command(order)
-                made = await restic.back_up(
-                    folder, order.label, (*tags, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress
-                )
+                await self._tasks.inventory.check([order.volume])  # its disk may have gone meanwhile
+                made = await read((*tags, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress)
                 return _result(made, 0, 0.0)
-            first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
+            first = await read(tags, order.parent, low_priority=True, on_progress=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
+            await self._tasks.inventory.check([order.volume])  # its disk may have gone meanwhile
             begun = time.monotonic()
             async with self._quiesced(order, report):
                 try:
                     async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
                         with restic.urgently():
-                            second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
+                            second = await read((*tags, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
                     reason = (
                         f"copying the volume's last changes took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "

@@ -21,6 +21,9 @@ from stackd.spec.stack import ContainerSpec, TaskSpec
 _OWN_PREFIX = ".stackd-"
 """Prefix of the directories that a restore creates inside a mount point."""
 
+RESTORE_LEFTOVERS = f"{_OWN_PREFIX}*.before-*"
+"""Pattern of those directories. They hold the previous content, which backups leave out."""
+
 
 def refusal(path: str, why: str, hint: str | None = None) -> StackdError:
     return StackdError("backup.folder.refused", f"cannot back up or restore the host folder {path}: {why}", hint=hint)

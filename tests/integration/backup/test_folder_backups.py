@@ -4,8 +4,10 @@ import subprocess
 
 import pytest
 
+from stackd.agent.executor.host_folders import find_folder
 from stackd.api.agent.volumes import BackUp, FolderAccess, Restore
 from stackd.base.errors import StackdError
+from stackd.engine.state.data_identity import ExpectedCopy
 from stackd.spec.stack import Mount, MountType
 from tests.integration.backup.test_volume_backup_runner import ignore_progress, run_scenario
 
@@ -79,3 +81,31 @@ def test_node_refuses_a_folder_before_it_holds_any_task(tmp_path, name, options,
         assert (node.paused, node.stopped) == (0, 0)
 
     run_scenario(tmp_path, scenario)
+
+
+@pytest.mark.needs("root")
+def test_a_mount_point_is_backed_up_without_its_previous_content_and_never_without_its_disk(tmp_path):
+    disk = tmp_path / "d[b] *,$x"
+    disk.mkdir()
+    order = BackUp(volume=str(disk), label="disk", access=access_to(disk))
+
+    async def scenario(node, restic, _):
+        await restic.open()
+        (disk / "rows").write_text("saved")
+        made = await node.keeper.back_up(restic, order, ignore_progress)
+        restore = Restore(snapshot=made.snapshot, into=f"{disk}.before-{made.snapshot}", over=str(disk), access=order.access)
+        assert (await node.keeper.restore(restic, restore, ignore_progress)).kept
+        assert (await node.keeper.back_up(restic, order, ignore_progress)).size_bytes == len("saved")
+
+        found = await find_folder(str(disk))
+        node.inventory.expect((ExpectedCopy(name=str(disk), filesystem=found.filesystem),))
+        subprocess.run(["umount", disk], check=True)
+        with pytest.raises(StackdError, match="is missing from the disk"):
+            await node.keeper.back_up(restic, order, ignore_progress)
+
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", disk], check=True)
+    try:
+        run_scenario(tmp_path, scenario)
+    finally:
+        if disk.is_mount():
+            subprocess.run(["umount", disk], check=True)

@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from stackd.agent.executor.host_folders import find_folder
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
@@ -65,6 +66,11 @@ class FakeNode:
 
     async def remove_volume(self, name: str) -> None:
         shutil.rmtree(self.place / "volumes" / name)
+
+    async def find_volumes(self, names: object, *, with_marked: bool = False) -> list[Any]:
+        return []
+
+    find_folder = staticmethod(find_folder)
 
     # Task set interface.
 
