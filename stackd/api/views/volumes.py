@@ -42,3 +42,5 @@ class VolumeView(View, frozen=True, kw_only=True):
     backup: BackupView | None = None
     pins_tasks: bool = True
     """False if the replicas in `used_by` may start on another node without it."""
+    can_back_up: bool = True
+    """False for a copy that backups don't cover, such as a host folder that no `backup.folders` names."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
@@ -9,11 +10,13 @@ from stackd.base.time import HOUR, Instant
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.model import Service
-from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_arguments
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
+from stackd.manager.volumes.folders import can_back_up
 from stackd.manager.volumes.views import backup_view, paused_warning
 
 OVERDUE_NS = HOUR
@@ -59,12 +62,35 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     for scheduled in schedules.values():
         yield from _unclean_problem(scheduled)
     for copy in view.volumes.values():
-        if copy.holders:
+        if copy.key in schedules and copy.found is not None and copy.found.real_path:
+            yield _link_problem(schedules[copy.key], copy.found.real_path)
+        elif copy.key in schedules or _has_failure_to_retry(view, copy):
             due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None
             service = view.service_named(copy.holders[0].service)
-            name = f"the volume {copy.name} on {copy.hostname}"
+            name = f"the {describe_data(copy)} on {copy.hostname}"
             retry = f"run `stackd volume backup {copy_arguments(view, copy)}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
+
+
+def _has_failure_to_retry(view: View, copy: Volume) -> bool:
+    if copy.backup is None or not copy.backup.error:
+        return False
+    return bool(users_of(view, copy)) and can_back_up(view, copy)
+
+
+def _link_problem(scheduled: ScheduledBackup, real_path: str) -> ProblemView:
+    copy = scheduled.copy
+    return ProblemView(
+        level="act",
+        kind="backup-folder",
+        code="backup.folder.refused",
+        subject=copy.name,
+        stack=scheduled.service.stack,
+        what=f"the host folder {copy.name} on {copy.hostname} can't be backed up",
+        why="its path leads through a link, which backups don't follow",
+        next=f"use its real path in {scheduled.service.name}: {real_path}",
+        remind_daily=True,
+    )
 
 
 def _unclean_problem(scheduled: ScheduledBackup) -> Iterator[ProblemView]:
@@ -129,7 +155,9 @@ def _pointer_problem(failure: UpkeepFailure) -> ProblemView:
 
 def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
     first = (
-        f"run `stackd volume restore {pause.volume}` if you want that backup; " if pause.reason is PauseReason.FOREIGN else ""
+        f"run `stackd volume restore {shlex.quote(pause.volume)}` if you want that backup; "
+        if pause.reason is PauseReason.FOREIGN
+        else ""
     )
     return ProblemView(
         level="act",
@@ -140,7 +168,7 @@ def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
         what=f"the scheduled backups of {pause.volume} are paused",
         why=f"{_PAUSE_REASONS[pause.reason]}, and a backup could overwrite the dump or replace a good snapshot",
         effect=f"no volume of {service.name} is backed up",
-        next=f"{first}check the data, then run `stackd backup resume {pause.volume}`",
+        next=f"{first}check the data, then run `stackd backup resume {shlex.quote(pause.volume)}`",
         remind_daily=True,
     )
 

@@ -14,6 +14,7 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.backup_folders import backup_folders, backup_folders_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -35,6 +36,16 @@ def service_backing_up(view: View, copy: Volume, stacks: Collection[str] | None 
     permitted.sort(key=lambda service: service.name)
     versions = (*permitted, *(service.submitted for service in permitted))
     return next((version for version in versions if copy.name in backup_folders_of(view, version)), None)
+
+
+def can_back_up(view: View, copy: Volume) -> bool:
+    """Return True if a backup is meant to work for a copy. That includes a missing one, whose backup should fail loudly."""
+    if copy.removing or "{{" in copy.name:
+        return False
+    if is_folder(copy.name):
+        return bool(copy.holders) and service_backing_up(view, copy) is not None
+    rehearsal = latest_rehearsal(view)
+    return rehearsal is None or not rehearsal.owns(copy.name)
 
 
 def folder_access(view: View, name: str, node_id: NodeId, stacks: Collection[str] | None = None) -> FolderAccess | None:

@@ -13,6 +13,7 @@ from stackd.engine.state.volume_copies import (
     is_disputed,
     is_gone,
 )
+from stackd.manager.volumes.folders import can_back_up
 
 
 def volume_view(view: View, copy: Volume) -> VolumeView:
@@ -26,6 +27,7 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
         state=_state(copy, is_used=bool(users)),
         used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in users),
         pins_tasks=not users or bool(users_of(view, copy, pinned=True)),
+        can_back_up=can_back_up(view, copy),
         since=rfc3339(copy.since),
         backup=backup_view(copy, copy.backup) if copy.backup is not None else None,
     )

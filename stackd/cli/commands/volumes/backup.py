@@ -28,6 +28,7 @@ from stackd.cli.render.formats import document, table, warning_lines
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.results import report, result_option
+from stackd.engine.state.persistent_volumes import normalize_name
 
 
 @click.group(
@@ -53,7 +54,7 @@ def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
     From then on, a rebuild restores this cluster's snapshots of the volumes, so don't run this on a trial rebuild.
     """
     with invocation.daemon() as daemon:
-        for name in volumes:
+        for name in map(normalize_name, volumes):
             daemon.call(RESUME_BACKUPS, ResumeBackupsRequest(volume=name))
             report(name)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from functools import partial
 
@@ -42,6 +43,9 @@ from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_volume, volume_table
 from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
+from stackd.engine.state.persistent_volumes import normalize_name
+
+_name_argument = click.argument("name", callback=lambda _context, _parameter, name: normalize_name(name))
 
 
 @click.group(cls=Group, epilog=example("stackd volume ls", "stackd volume backup shop_data --to nas"))
@@ -58,15 +62,18 @@ def volume() -> None:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation) -> None:
-    """List the volume copies on each node that services have written to."""
+    """List the volume copies on each node that services have written to.
+
+    With `-o name`, list only what can be backed up. That leaves out the host folders that no `backup.folders` names.
+    """
     with invocation.daemon() as daemon:
         found = daemon.call(VOLUMES, Empty()).items
-    names = dict.fromkeys(one.name for one in found)
+    names = dict.fromkeys(copy.name for copy in found if copy.can_back_up)
     print_list(invocation, "VolumeList", found, lambda wide: volume_table(found, invocation.now()), names)
 
 
 @volume.command(epilog=example("stackd volume inspect shop_data", "stackd volume inspect shop_data -o json"))
-@click.argument("name")
+@_name_argument
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -83,7 +90,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 
 
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
-@click.argument("name")
+@_name_argument
 @click.option("--to", default="", metavar="NODE", help="Use this node's copy of the volume from now on.")
 @click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to give up, if several are in use.")
 @result_option
@@ -106,7 +113,7 @@ def release(invocation: Invocation, name: str, to: str, node: str) -> None:
 
 
 @volume.command(epilog=example("stackd volume rm shop_data --node east"))
-@click.argument("name")
+@_name_argument
 @click.option(
     "--node", default="", metavar="NODE", help="Node whose copy of the volume to delete; required if there are several."
 )
@@ -127,7 +134,7 @@ def rm(invocation: Invocation, name: str, node: str) -> None:
         "stackd volume backup cache_data --stop",
     )
 )
-@click.argument("name")
+@_name_argument
 @click.option(
     "--to",
     default="",
@@ -206,7 +213,7 @@ def _print_step(invocation: Invocation, step: str) -> None:
 
 
 @volume.command(epilog=example("stackd volume snapshots shop_data", "stackd volume snapshots shop_data --from nas -o json"))
-@click.argument("name")
+@_name_argument
 @click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
 @click.option("--node", default="", metavar="NODE", help="Node whose backups to list, if several have the volume.")
 @output_option("table", "json", "name")
@@ -232,7 +239,7 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
         "stackd volume restore shop_data --snapshot 5f3a2b1c --as look_data",
     )
 )
-@click.argument("name")
+@_name_argument
 @click.option(
     "--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the last one that was made or restored)."
 )
@@ -304,13 +311,13 @@ def _restore_notes(restored: RestoredView) -> Iterator[str]:
 
 
 def _pause_note(name: str) -> str:
-    return f"Scheduled backups are paused; once you have checked the data, run `stackd backup resume {name}`."
+    return f"Scheduled backups are paused; once you have checked the data, run `stackd backup resume {shlex.quote(name)}`."
 
 
 @volume.command(
     epilog=example("stackd volume move shop_data --to west", "stackd volume move shop_data --to west --through nas")
 )
-@click.argument("name")
+@_name_argument
 @click.option("--to", required=True, metavar="NODE", help="Destination node.")
 @click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to move, if several are in use.")
 @click.option(

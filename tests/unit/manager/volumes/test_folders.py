@@ -5,13 +5,20 @@ from msgspec.structs import replace
 
 from stackd.api.control.backups import RESTORE_VOLUME, RestoreRequest
 from stackd.base.errors import Refused
+from stackd.engine.admit.inputs import RemoveStack, ReportBackup, ReportCopies
 from stackd.engine.state.backup_folders import backup_folders, reaches_folder
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.data_identity import DiskState, FoundCopy
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.gitops.reader import StackReader
+from stackd.manager.views.backups import backup_problems
+from stackd.manager.volumes.views import volume_view
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import text_tree
+from tests.unit.engine.test_task_data import FOLDER, DataCluster
 from tests.unit.manager.volumes.test_backup_handlers import beside
+from tests.unit.manager.volumes.test_held_stacks import BACKED_UP
 
 
 def mounting(source, read_only=False):
@@ -53,3 +60,27 @@ def test_a_restore_needs_an_admin_and_a_service_that_names_the_folder(role, why)
             await anext(manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="/srv/db"), replace(ANN, role=role)))
 
     beside(story)
+
+
+@pytest.mark.parametrize("wanted", [BACKED_UP, None])
+def test_only_a_folder_that_backup_settings_name_is_offered_for_backups(wanted):
+    view = DataCluster(1).start(FOLDER, wanted).view
+    (copy,) = view.volumes.values()
+    assert volume_view(view, copy).can_back_up is (wanted is BACKED_UP)
+
+
+def test_a_link_is_a_problem_before_the_first_backup_and_not_after_its_stack():
+    cluster = DataCluster(1).start(FOLDER, BACKED_UP)
+
+    def hints():
+        return [problem.next for problem in backup_problems(cluster.view, cluster.view.now)]
+
+    found = FoundCopy(name="/srv/db", state=DiskState.OPAQUE, real_path="/mnt/db")
+    cluster.submit(ReportCopies(node_id="node1", found=(found,)))
+    assert hints() == ["use its real path in shop_web: /mnt/db"]
+    failed = VolumeBackup(target="nas", error="is a link")
+    cluster.submit(ReportBackup(name="/srv/db", node="node1", backup=failed, principal=SYSTEM))
+    assert len(hints()) == 1
+    cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
+    cluster.settle()
+    assert not hints()

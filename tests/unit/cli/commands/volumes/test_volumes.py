@@ -56,3 +56,16 @@ def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: CliRunner
         "  shop_db.1: `stackd volume move shop_data --node east --to west`\n"
         "  shop_mail.1, shop_mail.2: `stackd volume move shop_mail --to west`\n"
     )
+
+
+def test_names_for_scripts_leave_out_what_cannot_be_backed_up(stackd: CliRunner) -> None:
+    stackd.control.volume_list = (a_copy(name="/srv/logs", can_back_up=False), a_copy(name="/srv/up"), a_copy())
+    assert stackd("volume", "ls", "-o", "name").out == "/srv/up\nshop_data\n"
+    assert "/srv/logs" in stackd("volume", "ls").out
+
+
+def test_any_spelling_of_a_path_names_its_host_folder(stackd: CliRunner) -> None:
+    stackd.control.volume_list = (a_copy(name="/srv/up"),)
+    assert stackd("volume", "inspect", "/srv/up/").code == 0
+    assert stackd("volume", "rm", "//srv/./up").code == 0
+    assert RemoveVolumeRequest(name="/srv/up") in stackd.control.requests
