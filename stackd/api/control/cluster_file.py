@@ -123,7 +123,8 @@ class RebuildProgressView(View, frozen=True, kw_only=True):
     - `is_busy`: something still happens without a person.
     - `has_failed`: a source is refused, or a service is down and no awaited node could change that.
     - `nodes`, `steps`: the nodes that have yet to join, and what else needs a person.
-    - `unfinished`: the sources and services that aren't back yet. The rebuild is done when there are none, and no `nodes`.
+    - `unfinished`: the sources and services that aren't back yet, or whose members have yet to leave their common host.
+      The rebuild is done when there are none, and no `nodes`.
     - `data`: a sentence for each volume with a backup schedule, which says what it has started with.
     """
 

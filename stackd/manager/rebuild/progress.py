@@ -20,6 +20,7 @@ from stackd.engine.state.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
 from stackd.engine.state.values import PauseReason, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import identity_of
+from stackd.manager.rebuild.crowded_groups import member_moves
 from stackd.manager.views.cluster_file import UNBOUND
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
@@ -35,6 +36,8 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
     nodes = tuple(AwaitedNodeView(entry=one.name, role=one.role) for one in unbound_nodes(view))
     tasks = (task for one in unfinished for task in view.tasks_of_service(one.id) if is_live(task))
     is_stuck = any(task.failures >= FAILURES_AWAITED or _is_unplaceable(view, task) for task in tasks)
+    moves = list(member_moves(view))
+    crowded = {move.service for move in moves} - {service.name for service in unfinished}
     return RebuildProgressView(
         lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
         | {
@@ -45,10 +48,11 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
         has_failed=any(one.error for one in view.source_statuses.values()) or is_stuck or bool(unfinished and not nodes),
         stacks=tuple(sorted(one.name for one in view.stacks.values())),
         nodes=nodes,
-        steps=tuple(_steps(view, problems)),
+        steps=(*(move.step for move in moves), *_steps(view, problems)),
         unfinished=(
             *(f"source {one.name}" for one in view.sources.values() if _holds_stacks(view, one)),
             *(one.name for one in unfinished),
+            *sorted(crowded),
         ),
         data=tuple(_data(view)),
     )
