@@ -1,5 +1,6 @@
 """A node's own checks when it backs up and restores a host folder. Uses real restic and fake tasks."""
 
+import asyncio
 import subprocess
 
 import pytest
@@ -99,7 +100,7 @@ def test_a_mount_point_is_backed_up_without_its_previous_content_and_never_witho
 
         found = await find_folder(str(disk))
         node.inventory.expect((ExpectedCopy(name=str(disk), filesystem=found.filesystem),))
-        subprocess.run(["umount", disk], check=True)
+        await asyncio.to_thread(subprocess.run, ["umount", disk], check=True)
         with pytest.raises(StackdError, match="is missing from the disk"):
             await node.keeper.back_up(restic, order, ignore_progress)
 
