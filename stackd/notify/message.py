@@ -37,6 +37,8 @@ class Notification:
     """For an approval, the lines of the commit's plan."""
     link: str = ""
     """The commit's page in the dashboard."""
+    consequences: tuple[str, ...] = ()
+    """The summaries of the problems that this one has caused."""
 
     @property
     def headline(self) -> str:
@@ -65,6 +67,7 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
     lines += [plain_text(one.why)] if one.why else []
     lines += map(plain_line, one.plan)
     lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
+    lines += [f"Also: {plain_line(summary)}" for summary in one.consequences[:MAX_PARAGRAPHS]]
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
     lines += [f"Commit: {one.commit[:COMMIT_DIGITS]}"] if one.commit else []
     lines += [f"Details: {one.link}"] if one.link else []

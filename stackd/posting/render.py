@@ -28,6 +28,7 @@ def code_block(lines: Iterable[str], language: str = "text") -> str:
 def public_notification(news: Notification, mask: Mask) -> Notification:
     """Return a notification without the private values that its messages and log lines quote."""
     what, why, then, effect = (_public(text, mask) for text in (news.what, news.why, news.next, news.effect))
+    news = replace(news, consequences=tuple(_public(text, mask) for text in news.consequences))
     return replace(news, what=what, why=why, next=then, effect=effect, evidence=tuple(map(mask, news.evidence)))
 
 

@@ -25,6 +25,8 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
     - `source`: the git source that the subject is deployed from, if any.
     - `expected`: an operator has asked for this state, so it is not notified. `remind_daily`: it is notified again every day.
+    - `failure`: an ID that the problems of one failed release share. It begins with the ID of the release's revision. One of
+      them describes the failure, and each other `is_consequence`.
     """
 
     level: str
@@ -50,6 +52,8 @@ class ProblemView(View, frozen=True, kw_only=True):
     memory_limit_bytes: int = 0
     follows_update: bool = False
     rolls_back_stack: bool = False
+    failure: str = ""
+    is_consequence: bool = False
 
 
 class WarningView(View, frozen=True, kw_only=True):

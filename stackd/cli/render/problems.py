@@ -8,6 +8,7 @@ from stackd.api.views import ProblemView, StatusView
 from stackd.base.time import Instant
 from stackd.cli.core.width import wrap
 from stackd.cli.render.humanize import SHORT_ID, ago
+from stackd.manager.core.problem_folding import fold_problems
 
 MAX_SHOWN = 10
 """Maximum number of problems, and separately of warnings, that `stackd status` prints."""
@@ -21,9 +22,10 @@ def problem_blocks(status: StatusView, now: Instant) -> list[str]:
 def format_problems(problems: Sequence[ProblemView], now: Instant) -> list[str]:
     """Format the first problems and the first warnings, each as a block of text."""
     blocks = []
+    folded = fold_problems(problems)
     for mark in ("problem", "warning"):
-        found = [one for one in problems if _severity(one) == mark]
-        blocks += [problem_lines(one, now) for one in found[:MAX_SHOWN]]
+        found = [item for item in folded if _severity(item.problem) == mark]
+        blocks += [problem_lines(problem, now, consequences) for problem, consequences in found[:MAX_SHOWN]]
         if len(found) > MAX_SHOWN:
             blocks.append(f"{mark}: {len(found) - MAX_SHOWN} more; run `stackd status -o json` to list all")
     return blocks
@@ -33,12 +35,15 @@ def _severity(problem: ProblemView) -> str:
     return "problem" if problem.level == "act" else "warning"
 
 
-def problem_lines(problem: ProblemView, now: Instant) -> str:
+def problem_lines(problem: ProblemView, now: Instant, consequences: Sequence[ProblemView] = ()) -> str:
     since = f" ({ago(problem.since, now)})" if problem.since else ""
     code = f"[{problem.code}]" if problem.code else ""
     lines = [f"{_severity(problem)}{code}: {sentence(problem)}{since}", *evidence_lines(problem.evidence)]
     if problem.effect:
         lines.append(f"  now: {problem.effect}")
+    lines += [f"  also: {consequence.what}" for consequence in consequences[:MAX_SHOWN]]
+    if len(consequences) > MAX_SHOWN:
+        lines.append(f"  also: {len(consequences) - MAX_SHOWN} more")
     if problem.file:
         lines.append(f"  last changed by {problem.revision[:SHORT_ID]}: {problem.file}:{problem.line}")
     return wrap("\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines))

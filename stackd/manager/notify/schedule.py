@@ -100,7 +100,9 @@ class NotificationSchedule:
 
 def _record(topic: Topic, now: Instant) -> SentNotification:
     news = topic.news
-    return SentNotification(key=topic.key, subject=topic.group, at=now, what=news.what, stack=news.stack, source=topic.source)
+    return SentNotification(
+        key=topic.key, subject=topic.group, at=now, what=news.what, stack=news.stack, source=topic.source, failure=topic.failure
+    )
 
 
 def _recovery(reported: Sequence[SentNotification], now: Instant) -> DueNotifications:

@@ -15,6 +15,7 @@ from functools import cache, partial
 from typing import Protocol
 from urllib.parse import quote
 
+from stackd.api.views import ProblemView
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.levels import downgrade
@@ -35,7 +36,14 @@ from stackd.manager.notify.approval_plans import with_plans
 from stackd.manager.notify.attempts import Attempts, Undelivered
 from stackd.manager.notify.pending import statuses_due, with_statuses, without_statuses
 from stackd.manager.notify.schedule import DueNotifications, NotificationSchedule
-from stackd.manager.notify.topics import CLUSTER, Topic, channels_of, is_for_channel, targets_of, topics_of, unsettled_groups
+from stackd.manager.notify.topics import (
+    CLUSTER,
+    channels_of,
+    targets_of,
+    topics_for_channel,
+    topics_of,
+    unsettled_groups,
+)
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
@@ -122,15 +130,17 @@ class NotificationSender:
         await asyncio.sleep(max(DEBOUNCE_SECONDS, min(self._listing_seconds / MAX_BUSY_SHARE, NOTIFY_INTERVAL_SECONDS)))
         show, began = ContainedViews.of(self._writer), self._clock.now()
         troubles = show.conditions()
-        topics = topics_of(show.view, current_problems(show, troubles))
+        problems = current_problems(show, troubles)
+        topics = topics_of(show.view, problems)
         unsettled = unsettled_groups(show.view, troubles, show.activity)
+        unsettled |= {topic.group for topic in topics if topic.failure}  # a problem that is folded into another hasn't ended
         self._listing_seconds = (self._clock.now() - began) / SECOND
         urgent = {topic.group for topic in topics if topic.is_urgent}
         if any(troubles[service.id] and service.name not in urgent for service in show.view.services.values()):
             self.controller.wake()  # the severity of a service's problem rises with time, without any change of state
         for channel in self._channels():
             with self.controller.isolated(f"send the notifications of {label_of(channel)}", label_of(channel)):
-                await self._notify_channel(channel, topics, unsettled)
+                await self._notify_channel(channel, problems, unsettled)
 
     def report_plan_error(self, source: str, error: StackdError | None) -> None:
         """Record or clear the error from posting deployment plans on a git source's pull requests. The next reconcile pass
@@ -153,14 +163,14 @@ class NotificationSender:
         ]
         return list(dict.fromkeys((*channels_of(self._view), *forges)))
 
-    async def _notify_channel(self, channel: str, topics: Iterable[Topic], unsettled: Container[str]) -> None:
+    async def _notify_channel(self, channel: str, current: Iterable[ProblemView], unsettled: Container[str]) -> None:
         view, state, now = self._view, self._states[channel], self._clock.now()
         stored, former_error = stored_notifications(view, channel)
         before = state.unsaved.get(stored, stored)
         known = without_statuses(before)
         if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
             unsettled = {one.subject for one in known}
-        own = [topic for topic in topics if is_for_channel(view, channel, topic)]
+        own = topics_for_channel(view, channel, current, known)
         found = state.schedule.due(own, unsettled, known, now)
         source, status = view.sources.get(channel), view.source_statuses.get(channel)
         has_forge = status is not None and status.outlets.forge is not None

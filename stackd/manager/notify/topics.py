@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import zlib
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import NamedTuple
 
 import msgspec
@@ -14,9 +16,10 @@ from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.state.ownership import source_of
-from stackd.engine.state.values import NodeState, RevisionState, WaitReason
+from stackd.engine.state.values import NodeState, RevisionState, SentNotification, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.core.problem_folding import fold_problems
 from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.traffic import SERVER_ERRORS
@@ -46,11 +49,39 @@ class Topic(NamedTuple):
     is_urgent: bool = True
     remind_daily: bool = False
     source: str = ""
+    failure: str = ""
 
 
 def topics_of(view: View, problems: Iterable[ProblemView]) -> list[Topic]:
     """Return the notification topics of the cluster's problems, except those that an operator has caused on purpose."""
     return [_topic(one) for problem in problems if not problem.expected for one in _per_stack(view, problem)]
+
+
+def topics_for_channel(
+    view: View, channel: str, problems: Iterable[ProblemView], sent: Iterable[SentNotification]
+) -> list[Topic]:
+    """Return the topics that a channel has targets for, with one topic for each failed release and set of targets.
+
+    A failure keeps the identity under which it was `sent`, also when another problem comes to describe it, as after a revert.
+    """
+    by_targets: defaultdict[tuple[str, ...], list[ProblemView]] = defaultdict(list)
+    for problem in problems:
+        if not problem.expected:
+            by_targets[targets_of(view, channel, problem.stack, problem.source)].append(problem)
+    reported = {
+        (record.failure, targets_of(view, channel, record.stack, record.source)): record
+        for record in sent
+        if record.failure and not record.is_over and not record.key.startswith("warning:")
+    }
+    topics = []
+    for targets, received in by_targets.items():
+        for problem, consequences in fold_problems(received):
+            summaries = tuple(consequence.what for consequence in consequences)
+            for topic in topics_of(view, (problem,)):
+                if not problem.is_consequence and (record := reported.get((problem.failure, targets))) is not None:
+                    topic = topic._replace(key=record.key, group=record.subject)
+                topics.append(topic._replace(news=replace(topic.news, consequences=summaries)))
+    return [topic for topic in topics if is_for_channel(view, channel, topic)]
 
 
 def unsettled_groups(view: View, troubles: Troubles, activity: IngressActivity) -> frozenset[str]:
@@ -142,7 +173,9 @@ def _topic(problem: ProblemView) -> Topic:
     )
     is_urgent = problem.level == ACT or problem.kind == "rolled-back"
     key, group = _identity(problem)
-    return Topic(key if is_urgent else f"warning:{key}", group, news, is_urgent, problem.remind_daily, problem.source)
+    return Topic(
+        key if is_urgent else f"warning:{key}", group, news, is_urgent, problem.remind_daily, problem.source, problem.failure
+    )
 
 
 def _identity(problem: ProblemView) -> tuple[str, str]:

@@ -25,6 +25,7 @@ from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.dashboard_host import dashboard_problems
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
+from stackd.manager.views.failures import link_failures
 from stackd.manager.views.host_groups import split_group_problems
 from stackd.manager.views.image_lookups import lookup_problems
 from stackd.manager.views.ingress import name_problems
@@ -97,10 +98,12 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
         ),
         *filter(None, (show.problem(service, troubles[service.id]) for service in services)),
         *(one for stack in stacks if stack.warnings for one in stack_problems(stack)),
-        *show.fault_problems(services),
     )
+    problems = [_with_source(view, problem) for problem in found]
+    linked = show.part("the causes of problems", lambda: link_failures(view, problems)) or problems
+    everything = (*linked, *(_with_source(view, fault) for fault in show.fault_problems(services)))
     # Problems are posted with log lines, and those of a rehearsal may quote data.
-    return by_urgency(_with_source(view, one) for one in found if not is_rehearsal_copy(view, one.stack))
+    return by_urgency(problem for problem in everything if not is_rehearsal_copy(view, problem.stack))
 
 
 def current_problems(show: ContainedViews, troubles: Troubles) -> tuple[ProblemView, ...]:

@@ -199,6 +199,7 @@ def test_dashboard_reports_a_failed_deployment_until_a_later_one_succeeds(browse
     deploy(BAD)
     with running_dashboard(cluster) as server:
         assert "No problems" not in browser.open(server.link(), "1 release has failed")
+        assert len(browser.run(CARDS)) == 1
         server.apply_change(lambda _: deploy("v2"))
         assert "No problems" in browser.wait_for("All stacks are healthy")
 

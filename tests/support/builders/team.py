@@ -64,3 +64,9 @@ class Team:
 
 
 ROLLS_BACK = "deploy: {update_config: {failure_action: rollback}}"
+
+
+def migrated_app(image, migration, more=""):
+    """Return a stack file whose `web` waits for the job `migrate`."""
+    web = app(image, "depends_on: {migrate: {condition: service_completed_successfully}}, " + more)
+    return web + f"  migrate: {{image: '{migration}', deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}}}\n"

@@ -50,3 +50,5 @@ class SentNotification(Record):
     what: Annotated[str, since(6)] = ""
     stack: Annotated[str, since(6)] = ""
     source: Annotated[str, since(6)] = ""
+    failure: Annotated[str, since(9)] = ""
+    """The failed release that it has reported, as in `ProblemView`."""

@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
 import { clusterStatus, failedReleases, isRolling, problemCard, problemsOf, releaseCard } from './problems.js';
-import { cluster, now, state } from './store.js';
+import { cluster, now, problems, state } from './store.js';
 import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions } from './format.js';
 
 const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the others
@@ -14,6 +14,7 @@ const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the 
 export function overviewView(ui) {
   const { status, text } = clusterStatus(),
     services = [...state.services.values()],
+    differing = [...state.stacks.values()].filter((stack) => stack.sync === 'out-of-sync').length,
     decisions = problemsOf('decision');
   return [
     h(
@@ -25,6 +26,7 @@ export function overviewView(ui) {
         'p.muted',
         {},
         `${services.filter((service) => service.converged).length} of ${plural(services.length, 'service')} converged, `,
+        differing > 0 && `${plural(differing, 'stack')} out of sync, `,
         `${cluster().nodes_ready ?? 0} of ${plural(cluster().nodes ?? 0, 'node')} ready`,
       ),
     ),
@@ -47,8 +49,7 @@ export function overviewView(ui) {
   ];
 }
 
-const hasProblemCard = ({ commit, source }) =>
-  source && problemsOf('bad').some((problem) => problem.revision === commit && state.stacks.get(problem.stack)?.source === source);
+const hasProblemCard = (revision) => problems().some((problem) => problem.failure?.startsWith(revision.id + '-'));
 
 function cards(ui, title, items, card) {
   const isOpen = ui.open.has(title);

@@ -12,8 +12,22 @@ export const isRolling = (service) => service.rollout?.state === 'updating' || s
 const DECISIONS = ['approval', 'canary', 'held-back'];
 const severityOf = (problem) => (DECISIONS.includes(problem.kind) ? 'decision' : problem.level === 'act' ? 'bad' : 'warn');
 
+/** Put each consequence under its failure, if `found` has that. The failure needs action if any of its consequences does. */
+function folded(found) {
+  const described = new Set(found.filter((problem) => !problem.is_consequence).map((problem) => problem.failure));
+  const isFolded = (problem) => problem.is_consequence && described.has(problem.failure);
+  const all = found.filter(isFolded);
+  return found
+    .filter((problem) => !isFolded(problem))
+    .map((problem) => {
+      const consequences = all.filter((other) => other.failure === problem.failure);
+      const level = consequences.some((other) => other.level === 'act') ? 'act' : problem.level;
+      return { ...problem, level, consequences };
+    });
+}
+
 /** Return the failures ('bad'), the decisions ('decision') or the warnings ('warn'). */
-export const problemsOf = (severity) => problems().filter((problem) => severityOf(problem) === severity);
+export const problemsOf = (severity) => folded(problems()).filter((problem) => severityOf(problem) === severity);
 
 /** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
 export function clusterStatus() {
@@ -33,7 +47,7 @@ export function clusterStatus() {
   if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
   if (starting) return { status: 'progress', text: `${are(starting)} progressing` };
   if (differ) return { status: 'warn', text: `${are(differ)} out of sync` };
-  if (problems().length) return { status: 'warn', text: plural(problems().length, 'warning') };
+  if (problems().length) return { status: 'warn', text: plural(problemsOf('warn').length, 'warning') };
   if (!stacks.length) return { status: 'idle', text: 'Nothing is deployed yet' };
   const stopped = stacks.filter((stack) => stack.health === 'stopped').length;
   if (stopped) return { status: 'idle', text: `${are(stopped)} stopped` };
@@ -72,7 +86,7 @@ export const releaseCard = (revision) =>
 
 /** Render the problems that `matches` accepts, for the top of a view. */
 export function problemSection(matches, inServiceView = false) {
-  const found = problems().filter(matches);
+  const found = folded(problems().filter(matches));
   return (
     found.length > 0 &&
     h('section', { key: 'problems', 'aria-label': 'Problems' }, found.map((problem) => problemCard(problem, inServiceView)))
@@ -124,6 +138,8 @@ export function problemCard(problem, inServiceView = false) {
       problem.why && h('p', {}, withCode(problem.why)),
       problem.effect && h('p.effect', {}, 'Now: ', problem.effect),
       problem.evidence.length > 0 && h('pre.evidence', { title: 'Last log lines' }, problem.evidence.join('\n')),
+      problem.consequences.length > 0 &&
+        h('ul.consequences', { 'aria-label': 'Consequences' }, problem.consequences.map((other) => h('li', {}, other.what))),
       change &&
         !inServiceView &&
         h(

@@ -194,7 +194,7 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
         await repository.push("bbbb2222", shop="bad")
         await manager.until(lambda: repository.images() == {"shop_web": "v1"} and repository.converged())
         await targets.telling(manager).reconcile()
-        assert targets.received == [("chat", "source main was rolled back to aaaa1111, and is waiting for a new commit")]
+        assert targets.received == [("chat", "release 2 of shop (bbbb2222) failed and was rolled back")]
         assert targets.news[-1].evidence == ("shop_web.1: exit 1", "no such table")
         await repository.push("cccc3333", shop="v2")
         await targets.telling(manager).reconcile()

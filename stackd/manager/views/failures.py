@@ -1,0 +1,177 @@
+"""Finds the problems that come from one failed release, and makes one of them describe it (design/024). No I/O.
+
+A service that fails for a reason of its own, or on the version that it returned to, keeps a problem of its own.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import defaultdict
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from stackd.api.views import ProblemView
+from stackd.base.waiting import NEW_COMMIT
+from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.outcome.holds import holds_of
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.slots.health import ConditionKind
+from stackd.engine.state.model import Source
+from stackd.engine.state.outcomes import CauseKind
+from stackd.engine.state.release_history import current_release, releases_of
+from stackd.engine.state.releases import Release, StackHold
+from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.view import View
+from stackd.manager.views.drift import requested_release, rollback_cause
+from stackd.manager.views.ports import UNSERVED_PORT
+from stackd.manager.views.problems import COMMIT_DIGITS
+from stackd.manager.views.service_health import failure_cause
+from stackd.manager.views.traffic import SERVER_ERRORS
+
+_HOLDS = ("held", "stack-held")
+_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})
+_SYMPTOMS = (SERVER_ERRORS, UNSERVED_PORT, "out-of-memory")
+
+
+def link_failures(view: View, problems: Sequence[ProblemView]) -> list[ProblemView]:
+    """Return the same problems, with `failure` and `is_consequence` set on those that a failed release has caused."""
+    origins = _Origins(view)
+    related: defaultdict[Release, list[ProblemView]] = defaultdict(list)
+    for problem in problems:
+        if (release := origins.find(problem)) is not None:
+            related[release].append(problem)
+    linked: dict[ProblemView, ProblemView] = {}
+    for release, candidates in related.items():
+        if (main := _main_problem(release, candidates)) is None:
+            continue
+        failure = f"{release.revision}-{zlib.crc32(release.stack.encode()):08x}"  # the owners of other stacks see it too
+        for problem in candidates:
+            if problem == main:
+                linked[problem] = replace(_describe(view, release, main), failure=failure)
+            elif _follows_from(view, problem, main):
+                linked[problem] = replace(problem, failure=failure, is_consequence=True)
+    return [linked.get(problem, problem) for problem in problems]
+
+
+class _Origins:
+    """Traces problems to the releases that may have caused them."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._of_held_stacks: dict[str, Release] = {}
+        self._of_held_commits: dict[tuple[str, str], Release] = {}
+        for source in view.sources.values():
+            self._trace_holds(source.name, holds_of(view, source))
+
+    def _trace_holds(self, source: str, holds: Sequence[StackHold]) -> None:
+        """Find the failure behind each hold: the stack's own, or else that of a stack with which it was reverted."""
+        for hold in holds:
+            for release in releases_of(self._view, hold.stack):
+                if release.number == hold.release and release.cause is not None:
+                    self._of_held_stacks[hold.stack] = release
+                    self._of_held_commits.setdefault((source, hold.commit), release)
+        for hold in holds:
+            failed = self._of_held_commits.get((source, hold.commit))
+            if failed is not None and hold.principal == SYSTEM:
+                self._of_held_stacks.setdefault(hold.stack, failed)
+
+    def find(self, problem: ProblemView) -> Release | None:
+        source = self._view.sources.get(problem.source)
+        if problem.kind == "stack-held":
+            return self._of_held_stacks.get(problem.stack)
+        if problem.kind == "held" and source is not None and source.hold is not None:
+            return self._of_held_commits.get((source.name, source.hold.commit))
+        if problem.kind == "promotion" and source is not None:
+            return self._of_promotion(source, problem.stack)
+        if problem.kind in _FAILURES or problem.kind in _SYMPTOMS:
+            return self._of_service(problem)
+        return None
+
+    def _of_service(self, problem: ProblemView) -> Release | None:
+        service = self._view.service_named(problem.subject)
+        if service is None or service.override or problem.expected:
+            return None
+        release = requested_release(self._view, service.stack)
+        if release is None or release.has_worked:
+            return None
+        has_returned = release.replaced_at or current_rollback(self._view, service) is not None
+        if has_returned and problem.kind in _FAILURES and problem.kind != "rolled-back":
+            return None
+        return release
+
+    def _of_promotion(self, source: Source, stack: str) -> Release | None:
+        """Return the failure in the source before this one that keeps a stack, or a whole commit, from its promotion."""
+        upstream = self._view.sources.get(source.after)
+        if upstream is None or (latest := latest_revision(self._view, upstream.name)) is None:
+            return None
+        twins = (*(latest.changed or ()), *latest.held)
+        if stack:
+            twins = (stack.removesuffix(source.suffix) + upstream.suffix,)
+        for twin in twins:
+            release = self._of_held_stacks.get(twin) or current_release(self._view, twin)
+            if release is not None and release.cause is not None:
+                return release
+        return None
+
+
+def _main_problem(release: Release, candidates: Sequence[ProblemView]) -> ProblemView | None:
+    """Choose the problem that describes a failure: the hold after a revert, or else that of the service which failed."""
+    holds = [problem for problem in candidates if problem.kind in _HOLDS and problem.stack in ("", release.stack)]
+    services = [problem for problem in candidates if problem.kind in _FAILURES]
+    if release.cause is not None:
+        services = [problem for problem in services if problem.subject == release.cause.service]
+    if holds and (release.replaced_at or not services):
+        return holds[0]
+    return next(iter(services), None)
+
+
+def _follows_from(view: View, problem: ProblemView, main: ProblemView) -> bool:
+    """Return True if a problem of the same release needs no action besides that for `main`."""
+    if problem.kind in _SYMPTOMS:
+        return problem.subject == main.subject
+    if problem.kind not in _FAILURES or problem.kind == "rolled-back":
+        return True
+    service = view.service_named(problem.subject)
+    if service is not None and (cause := failure_cause(view, service)) and cause.kind is CauseKind.DEPENDENCY:
+        return True
+    return bool(main.evidence) and (problem.kind, problem.evidence) == (main.kind, main.evidence)
+
+
+def _describe(view: View, release: Release, main: ProblemView) -> ProblemView:
+    """Complete the main problem, so that it says what has failed, why, and what runs now."""
+    if main.kind in _HOLDS and release.cause is not None and not main.expected:
+        what = f"release {release.number} of {release.stack} ({release.label[:COMMIT_DIGITS]}) failed and was rolled back"
+        main = replace(main, what=what, why=release.cause.message)
+    effects = [main.effect, _describe_versions(view, release)]
+    if main.kind == "held" and (source := view.sources.get(main.source)) is not None and source.hold is not None:
+        # The problem of a held source stands for all stacks of its commit.
+        together = {hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit} - {release.stack}
+        if together:
+            effects.append(f"rolled back with it: {', '.join(sorted(together))}")
+        effects.append(f"source {source.name} is {NEW_COMMIT.state}")
+    return replace(main, effect="; ".join(filter(None, effects)))
+
+
+def _describe_versions(view: View, failed: Release) -> str:
+    """Say which release a stack has now, or which services are on which version if some have not taken the failed one."""
+    current = current_release(view, failed.stack)
+    if current is None:
+        return f"{failed.stack} was removed"
+    if current.restores and current != failed:
+        return f"{failed.stack} is back on release {current.restores} ({current.label[:COMMIT_DIGITS]})"
+    previous = []
+    updated = []
+    for service in view.services_of_stack(failed.stack):
+        if service.iteration or service.removing:
+            continue
+        if service.next is not None or rollback_cause(view, service):
+            previous.append(service.name)
+        elif service.revision == failed.revision:
+            updated.append(service.name)
+    if not previous:
+        return ""
+    text = f"on the previous version: {', '.join(previous)}"
+    if updated:
+        text += f"; on the new one: {', '.join(updated)}"
+    return text
