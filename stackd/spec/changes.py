@@ -44,6 +44,7 @@ _SECTIONS = {
     "pin_image": "x-stackd.pin_image",
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "max_crashes": "x-stackd.update.max_crashes",
+    "wait_for_ports": "x-stackd.update.wait_for_ports",
     "unless_data": "x-stackd.update.unless_data",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",

@@ -101,6 +101,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),
         max_crashes=extension.max_crashes or 0,
+        wait_for_ports=extension.wait_for_ports,
         unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
         unlimited_pids=_pids(service) < 0,
         update_group=extension.group or "",

@@ -265,6 +265,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     members: str = ""
     corrections: tuple[str, ...] = ()
     """Not a key of the file: see `ServiceSpec.corrections`."""
+    wait_for_ports: bool | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

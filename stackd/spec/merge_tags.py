@@ -27,7 +27,15 @@ _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
 
 _FLATTENED: dict[str, dict[str, Any]] = {
-    "update": {"progress_deadline": None, "canary": None, "group": None, "members": "", "max_crashes": None, "unless_data": ()},
+    "update": {
+        "progress_deadline": None,
+        "canary": None,
+        "group": None,
+        "members": "",
+        "max_crashes": None,
+        "unless_data": (),
+        "wait_for_ports": None,
+    },
     "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "logs_and_caches": "", "shared": None},
 }
 """The sections of `x-stackd` whose keys are stored in the extension itself, with their defaults."""

@@ -132,7 +132,9 @@ class _Renderer:
 
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
-    update = {name: value for name in ("group", "max_crashes") if (value := getattr(section, name)) is not None}
+    update = {
+        name: value for name in ("group", "max_crashes", "wait_for_ports") if (value := getattr(section, name)) is not None
+    }
     update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
     if section.members:
         update["members"] = section.members

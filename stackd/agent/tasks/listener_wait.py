@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from stackd.agent.executor.base import Controller, TaskHandle
 from stackd.agent.executor.network.listeners import LISTEN_SECONDS
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.base.time import SECOND
-from stackd.engine.state.listening import IMAGE_PORT, misplaced_sockets, reachable_ports
+from stackd.engine.state.listening import SECONDARY_WAIT, AwaitedPorts, is_loopback, reachable_ports
+from stackd.engine.state.status import ListeningSocket
 
 RESTART_SECONDS = 60.0
 """Longest wait after a restart. A program's own settings may have closed a port, and no release is there to fail."""
@@ -30,22 +31,19 @@ class ListenerWait:
         self._observer = observer
         self._now = asyncio.get_running_loop().time
         self._started_at = self._now()
-        self._opened: set[int] = set()
+        self._opened: set[ListeningSocket] = set()
+        """The awaited sockets that it has had at any time. A server may close its socket between two clients."""
+        self._unreachable_at: float | None = None
 
     async def until_listening(self, handle: TaskHandle, *, is_healthy: bool) -> bool:
-        """Wait until the task may get traffic, and return True. If that sets `is_partial`, another call waits for the rest.
-
-        A task that has passed a health check may be a standby that keeps its ports closed. So it waits only for a port that has
-        moved, or that it has opened on a loopback address.
-        """
+        """Wait until the task may get traffic, and return True. If that sets `is_partial`, another call waits for the rest."""
         readable_at = self._now()
-        while (awaited := self._task.assignment.awaited) is not None:
-            waited, sockets = self._now() - self._started_at, self._controller.listeners(handle.pid)
-            ports = _resolve(awaited.ports, handle)
-            if is_healthy:
-                ports = _resolve(awaited.moved, handle) | {one.port for one in misplaced_sockets(sockets or (), sorted(ports))}
-            self._opened |= ports & reachable_ports(sockets)
-            if ports <= self._opened or (awaited.is_restart and waited >= RESTART_SECONDS):
+        while (assigned := self._task.assignment.awaited) is not None:
+            awaited = assigned.for_image(handle.image_port)
+            waited = self._now() - self._started_at
+            sockets = self._controller.listeners(handle.pid)
+            missing = self._still_awaited(awaited, sockets or (), is_healthy=is_healthy)
+            if not missing or (awaited.is_restart and waited >= RESTART_SECONDS):
                 await asyncio.sleep(0 if is_healthy else awaited.loading_ns / SECOND)
                 break
             if sockets is not None:
@@ -53,7 +51,7 @@ class ListenerWait:
             elif self._now() - readable_at >= LISTEN_SECONDS:
                 break  # they are unknown, and not merely gone with a program whose exit is about to be noticed
             if sockets is not None and waited >= LISTEN_SECONDS:
-                self._observer.report_missing_ports(handle.pid, sockets, tuple(sorted(ports - self._opened)))
+                self._observer.report_missing_ports(handle.pid, sockets, tuple(sorted(missing)))
                 is_useful = reachable_ports(sockets) or any(port.protocol != "tcp" for port in self._task.spec.ports)
                 if awaited.is_alone and is_useful and not self.is_partial:
                     self.is_partial = True
@@ -61,6 +59,14 @@ class ListenerWait:
             await asyncio.sleep(min(max(waited * PAUSE_SHARE, PAUSE_MIN_SECONDS), PAUSE_MAX_SECONDS))
         return True
 
-
-def _resolve(ports: Iterable[int], handle: TaskHandle) -> set[int]:
-    return {handle.image_port if port == IMAGE_PORT else port for port in ports} - {IMAGE_PORT}
+    def _still_awaited(self, awaited: AwaitedPorts, sockets: Sequence[ListeningSocket], *, is_healthy: bool) -> set[int]:
+        """Return the missing ports, or none once the task has been reachable without them for SECONDARY_WAIT."""
+        wanted = {*awaited.ports, *awaited.guessed}
+        self._opened.update(socket for socket in sockets if socket.port in wanted and not is_loopback(socket))
+        seen = (*sockets, *self._opened)
+        missing = awaited.find_missing(seen, is_healthy=is_healthy)
+        if self._unreachable_at is None or awaited.is_unreachable(seen, missing):
+            self._unreachable_at = self._now()
+        elif self._now() - self._unreachable_at >= SECONDARY_WAIT / SECOND:
+            return set()
+        return missing

@@ -6,91 +6,138 @@ no task.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import cache, partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.base.ids import ServiceId
+from stackd.base.ids import ServiceId, SpecDigest
 from stackd.base.time import Duration
 from stackd.engine.slots.readiness import is_proven, loading_time
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_running
+from stackd.engine.slots.start_ports import is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, reachable_ports
+from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.port_targets import lends_network, port_targets
+from stackd.engine.state.port_targets import lends_network, port_targets, routed_targets
 from stackd.engine.state.routes import routers_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 
-NAMES_MAX = 32
-"""Most routes and ports that a task stores."""
+
+class _Inheritance(NamedTuple):
+    """The names of the routes and ports that a new task owes, and of those that are only expected of it."""
+
+    owed: Collection[str]
+    guessed: Collection[str] = ()
 
 
 def inherit_served_ports(draft: Draft) -> None:
-    """Set `must_serve` of the tasks that this decision creates or lets start. A new replica follows another one."""
+    """Set `must_serve` and `may_serve` of the tasks that this decision creates or lets start. A new replica follows another."""
 
     @cache
-    def is_exposed(id: ServiceId) -> bool:
+    def exposed_service(id: ServiceId) -> Service | None:
         service = draft.services.get(id)
-        return service is not None and not service.iteration and bool(port_targets(draft, service))
+        if service is None or service.iteration or not port_targets(draft, service):
+            return None
+        return service
 
-    of_service = cache(partial(served_by_service, draft))
+    other_replica = cache(partial(_newest_of_service, draft))
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
         former = draft.former(Task, task.id)
         is_due = former is None or (former.desired, task.desired) == (TaskState.READY, TaskState.RUNNING)
-        if is_due and is_exposed(task.service_id):
-            before = _predecessor(draft, draft.tasks_in_slots(task.service_id, {slot_key(task)}), task.version)
-            if names := of_service(task.service_id) if before is None else _served_by(draft, before):
-                draft.put(replace(task, must_serve=_stored({*task.must_serve, *names})))
+        if not is_due or (service := exposed_service(task.service_id)) is None:
+            continue
+        before = _predecessor(draft, draft.tasks_in_slots(service.id, {slot_key(task)}), task.version)
+        names = _inherit(draft, service, task.spec, before or other_replica(service.id))
+        owed = stored_names((*task.must_serve, *names.owed))
+        guessed = stored_names((*task.may_serve, *names.guessed))
+        if owed or guessed:
+            draft.put(replace(task, must_serve=owed, may_serve=guessed))
 
 
-def served_by_service(draft: Draft, id: ServiceId) -> tuple[str, ...]:
+def served_by_service(draft: Draft, service: Service) -> tuple[str, ...]:
     """Return the routes and ports that a new replica of a service must serve. This reads all its tasks."""
-    if (task := _predecessor(draft, draft.tasks_of_service(id), draft.next_version)) is not None:
-        return _stored(_served_by(draft, task))
-    return service.served_at_stop if (service := draft.services.get(id)) is not None else ()
+    return stored_names(_inherit(draft, service, service.spec, _newest_of_service(draft, service.id)).owed)
+
+
+def _newest_of_service(draft: Draft, id: ServiceId) -> Task | None:
+    return _predecessor(draft, draft.tasks_of_service(id), draft.next_version)
 
 
 def _predecessor(view: View, tasks: Iterable[Task], before_version: int) -> Task | None:
-    earlier = (one for one in tasks if one.version < before_version)
-    return max(earlier, key=lambda one: (is_running(view, one), one.version, one.id), default=None)
+    earlier = (task for task in tasks if task.version < before_version)
+    return max(earlier, key=lambda task: (is_running(view, task), task.version, task.id), default=None)
 
 
-def _stored(names: set[str]) -> tuple[str, ...]:
-    return tuple(sorted(names)[:NAMES_MAX])
+def _inherit(view: View, service: Service, spec: SpecDigest, before: Task | None) -> _Inheritance:
+    """Return what a task of `spec` must serve after the task `before`.
 
-
-def _served_by(view: View, task: Task) -> set[str]:
-    """Return the routes and ports that a task serves. One that doesn't run also passes on those that it should have served, so
-    that a failed release doesn't excuse the next.
+    A restart or a rollback owes what its own version served at its start. A release follows its predecessor.
     """
-    status, service = view.status_of(task.id), view.services.get(task.service_id)
-    if service is None:
-        return set()
-    listening = reachable_ports(status.listeners)
-    listening |= {IMAGE_PORT} if status.image_port in listening else set()
-    served = {name for name, ports in port_targets(view, _version_of(service, task)).items() if ports <= listening}
-    return served if is_running(view, task) else served.union(task.must_serve)
+    is_restart = before is not None and is_same_program(view, before.spec, spec)
+    own = next((version for version in service.served_by_versions if version.spec == spec), None)
+    if own is not None and not is_restart:
+        return _Inheritance(own.names)
+    if before is None:
+        return _Inheritance(service.served_at_stop)
+    version = _version_of(service, before)
+    status = view.status_of(before.id)
+    served = served_last(view, version, status)
+    owed = served_at_start(view, version, status)
+    has_served = bool(status.running_at and served)
+    if not has_served and not is_running(view, before):  # a failed release doesn't excuse the next
+        return _Inheritance(before.must_serve, before.may_serve)
+    if is_restart:
+        return _Inheritance(owed)
+    routed = routed_targets(view, version)
+    owed |= {name for name, ports in port_targets(view, version).items() if name in served and ports <= routed}
+    return _Inheritance(owed, served - owed)
 
 
 def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | None:
-    """Return the ports on which a task must listen, or None if there are none."""
-    if not task.must_serve or lends_network(view, service):
+    """Return the ports that a task waits for, or None if there are none."""
+    if not (task.must_serve or task.may_serve) or lends_network(view, service):
         return None
-    targets = port_targets(view, _version_of(service, task), with_routes=bool(task.attachments))
-    if not (ports := {port for name in task.must_serve for port in targets.get(name, ())}):
+    version = _version_of(service, task)
+    if service.settings.ignores_ports or version.settings.ignores_ports:
         return None
+    targets = port_targets(view, version, with_routes=bool(task.attachments))
+    ports = {port for name in task.must_serve for port in targets.get(name, ())}
+    guessed = {port for name in task.may_serve for port in targets.get(name, ())} - ports
+    if not ports and not guessed:
+        return None
+    secondary = ports - routed_targets(view, version) if len(ports | guessed) > 1 else set()
     return AwaitedPorts(
         ports=tuple(sorted(ports)),
         moved=tuple(sorted(port for port in ports if str(port) not in task.must_serve)),
         is_restart=not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task),
         is_alone=bool(view.status_of(task.id).missing_ports) and not view.ledger.running.count(service.id),
         loading_ns=loading_time(view, service, task) if routers_of(view, service) else Duration(0),
+        secondary=tuple(sorted(secondary)),
+        guessed=tuple(sorted(guessed)),
     )
+
+
+def is_unreachable(view: View, service: Service, task: Task) -> bool:
+    """Return True if a starting task has reported the lack of a port that it can't do without."""
+    status = view.status_of(task.id)
+    if not status.missing_ports or (awaited := awaited_ports(view, service, task)) is None:
+        return False
+    return awaited.for_image(status.image_port).is_unreachable(status.listeners or (), set(status.missing_ports))
+
+
+def may_await_secondary_port(view: View, service: Service, task: Task) -> bool:
+    """Return True if a port that a task can do without may be delaying its start, or may have done so."""
+    status = view.status_of(task.id)
+    if not status.started_at or status.failed_check or is_unreachable(view, service, task):
+        return False
+    awaited = awaited_ports(view, service, task)
+    return awaited is not None and bool(awaited.secondary or awaited.guessed)
 
 
 def _version_of(service: Service, task: Task) -> Service:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
+from stackd.engine.orchestrate.served_ports import is_unreachable, may_await_secondary_port
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.group_turns import find_group_wait
@@ -25,9 +26,10 @@ from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.listening import SECONDARY_WAIT
 from stackd.engine.state.model import Node, Service
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
-from stackd.engine.state.status import NodeStatus, TaskStatus
+from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, has_process, is_terminal
 from stackd.engine.state.task_waits import EXCUSED, has_data_error, has_excused_wait
 from stackd.engine.state.values import ACTIVE
@@ -75,15 +77,24 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
     if has_excused_wait(draft, service) or is_restart_due(draft, service):
         return False
     detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"
+    new_tasks = (task for task in draft.tasks_of_service(service.id) if is_live(task) and task.spec == service.spec)
+    lacks_ports = any(is_unreachable(draft, service, task) for task in new_tasks)
+    _fail_update(draft, service, rollout, detail)
+    if lacks_ports and (failed := draft.rollouts.get(service.id)) is not None and failed.cause:  # it may be a rollback now
+        put_rollout(draft, failed, lacked_ports=True)
+    return True
+
+
+def _fail_update(draft: Draft, service: Service, rollout: Rollout, detail: str) -> None:
     if unfinished_canary(draft, service) is not None:
         fail_canary(draft, service, rollout, f"its canary did not start within {detail}")
-        return True
+        return
     draft.event("rollout.stalled", service.name, cause := f"no task was replaced for {detail}", stack=service.stack)
-    if config.failure_action is not FailureAction.CONTINUE and not has_data_error(draft, service):
-        act_on_failure(draft, service, rollout, config.failure_action, cause)
+    action = update_config_of(service, rollout).failure_action
+    if action is not FailureAction.CONTINUE and not has_data_error(draft, service):
+        act_on_failure(draft, service, rollout, action, cause)
     elif (outcome := draft.outcomes.get(service.id)) is not None and not outcome.deadline.is_missed:
         draft.put(replace(outcome, cause=describe_missed_deadline(draft, service), deadline=Deadline(is_missed=True)))
-    return True
 
 
 def watch_deadline(draft: Draft, service: Service) -> None:
@@ -120,6 +131,9 @@ def _deadline_after(view: View, service: Service, progress_at: Instant) -> Insta
             start = max(start, granted)
         elif status.state is TaskState.SHUTDOWN and (status.started_at or status.running_at):
             start = max(start, min(granted, status.at))
+    new_tasks = (task for slot in slots for task in slot.live if task.spec == service.spec)
+    if any(may_await_secondary_port(view, service, task) for task in new_tasks):
+        start = after(start, SECONDARY_WAIT)  # a guess must not fail a release
     due = after(start, allowed)
     for slot in slots if active_rollout(view, service) is not None else ():
         for task in slot.live:

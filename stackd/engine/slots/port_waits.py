@@ -10,13 +10,13 @@ from collections.abc import Container, Iterator, Sequence
 from msgspec.structs import replace
 
 from stackd.engine.slots.slots import DesiredSpec, is_live
+from stackd.engine.slots.start_ports import is_same_program
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.listening import IMAGE_PORT, format_ports, reachable_ports
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, Task
 from stackd.engine.state.port_targets import lends_network, port_targets
 from stackd.engine.state.values import NextVersion
 from stackd.engine.state.view import View
-from stackd.spec.digest import without_placement
 
 
 def would_break_route(draft: Draft, service: Service, version: NextVersion) -> bool:
@@ -42,17 +42,14 @@ def _keeps_program(view: View, service: Service) -> bool:
     """Return True if a service has a queued version whose tasks differ at most in their placement, or by a restart."""
     if service.next is None or service.iteration:
         return False
-    old, new = view.specs.get(service.spec), view.specs.get(service.next.spec)
-    if old is None or new is None:
-        return False
-    return without_placement(old.spec) == without_placement(replace(new.spec, force=old.spec.force))
+    return is_same_program(view, service.spec, service.next.spec)
 
 
 def _waits(view: View, service: Service, tasks: Sequence[Task], served_earlier: Container[str] = ()) -> Iterator[str]:
     """Yield a wait for each route that `tasks` or earlier ones have served, and whose new port no live task has opened."""
     before, after = port_targets(view, service), port_targets(view, service.submitted)
     live = [task for task in tasks if is_live(task)]
-    if before == after or lends_network(view, service):
+    if before == after or service.submitted.settings.ignores_ports or lends_network(view, service):
         return
     served, listening = _listening(view, tasks), _listening(view, live)
     image_port = max((view.status_of(task.id).image_port for task in tasks), default=IMAGE_PORT)

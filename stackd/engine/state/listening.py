@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
+
+from msgspec.structs import replace
 
 from stackd.base.records import Record
-from stackd.base.time import Duration
+from stackd.base.time import SECOND, Duration
 from stackd.engine.state.status import ListeningSocket
 
 IMAGE_PORT = 0
 """Stands for the port that a route takes from the task's image, which only its node knows."""
 
 PORTS_NAMED = 4
+
+SECONDARY_WAIT = Duration(10 * SECOND)
+"""Time for which a task that is reachable otherwise waits for the ports that are only expected of it."""
 
 
 class AwaitedPorts(Record):
@@ -21,6 +26,8 @@ class AwaitedPorts(Record):
     - `is_restart`: no release and no other task depends on the result, so the wait has a limit.
     - `is_alone`: its service has no running task, so a part of the ports is better than none.
     - `loading_ns`: the time for which it must then stay up.
+    - `secondary`: those of the `ports` that it may lack, if it listens on another awaited port.
+    - `guessed`: further ports, all of which it may lack.
     """
 
     ports: tuple[int, ...]
@@ -28,6 +35,39 @@ class AwaitedPorts(Record):
     is_restart: bool = False
     is_alone: bool = False
     loading_ns: Duration = Duration(0)
+    secondary: tuple[int, ...] = ()
+    guessed: tuple[int, ...] = ()
+
+    def for_image(self, image_port: int) -> AwaitedPorts:
+        """Return the same ports with the number of the image's port in place of IMAGE_PORT, or without it if there is none."""
+
+        def resolve(ports: Iterable[int]) -> tuple[int, ...]:
+            return tuple(sorted({port or image_port for port in ports} - {IMAGE_PORT}))
+
+        required = resolve(set(self.ports).difference(self.secondary))
+        secondary = tuple(port for port in self.secondary if port not in required)
+        return replace(self, ports=resolve(self.ports), moved=resolve(self.moved), secondary=secondary)
+
+    def find_missing(self, sockets: Sequence[ListeningSocket], *, is_healthy: bool) -> set[int]:
+        """Return the ports that a task with `sockets` still waits for.
+
+        A task that has passed a health check may be a standby that keeps its ports closed. So it waits only for a port that has
+        moved, or that it has opened on a loopback address.
+        """
+        missing = {*self.ports, *self.guessed} - reachable_ports(sockets)
+        if is_healthy:
+            missing &= {*self.moved, *(socket.port for socket in sockets)}
+        return missing
+
+    def is_unreachable(self, sockets: Sequence[ListeningSocket], missing: Set[int]) -> bool:
+        """Return True if the `missing` ports are evidence that a task with `sockets` doesn't work, and not merely a sign."""
+        on_loopback = missing & {socket.port for socket in sockets}
+        if on_loopback and on_loopback >= set(self.ports or self.guessed):
+            return True
+        owed = missing & set(self.ports)
+        if reachable_ports(sockets) & {*self.ports, *self.guessed}:
+            owed -= set(self.secondary)
+        return bool(owed)
 
 
 def is_loopback(socket: ListeningSocket) -> bool:

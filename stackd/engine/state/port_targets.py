@@ -23,15 +23,26 @@ def port_targets(view: View, version: Service, *, with_routes: bool = True) -> d
     found = [
         (f"port {port.published}" if port.published else "", port.target) for port in published if port.target not in pooled
     ]
-    if with_routes and (version.settings.routes or has_ingress_node(view)):
-        default = min(version.settings.exposed_ports, default=IMAGE_PORT)
-        routes = (one.route for one in routers_of(view, version) if one.unusable is None and not one.route.redirect)
-        found += [(f"route {route.host}{route.path}", route.port or default) for route in routes]
+    if with_routes:
+        found += _routes(view, version)
     targets = defaultdict[str, set[int]](set)
     for name, port in found:
-        for one in filter(None, (name, str(port))):
-            targets[one].add(port)
+        for key in filter(None, (name, str(port))):
+            targets[key].add(port)
     return targets
+
+
+def routed_targets(view: View, version: Service) -> set[int]:
+    """Return the TCP ports to which the routes of a service's version lead."""
+    return {port for _, port in _routes(view, version)}
+
+
+def _routes(view: View, version: Service) -> list[tuple[str, int]]:
+    if not version.settings.routes and not has_ingress_node(view):
+        return []
+    default = min(version.settings.exposed_ports, default=IMAGE_PORT)
+    routes = (router.route for router in routers_of(view, version) if router.unusable is None and not router.route.redirect)
+    return [(f"route {route.host}{route.path}", route.port or default) for route in routes]
 
 
 def _pooled(ports: set[int]) -> set[int]:

@@ -135,6 +135,8 @@ class TaskStatus(Record, tag="task-status"):
     """True if the task was rejected because a registry denied its pull after the node's credential helper had failed."""
     unconfirmed_ns: Annotated[Duration, since(8)] = Duration(0)
     """The monitor period after which its node will confirm that the task still runs, or 0 once it has."""
+    start_ports: Annotated[tuple[int, ...] | None, since(9)] = None
+    """The ports on which it was reachable at the end of its start, or None while `listeners` still shows them."""
 
     @property
     def has_failed(self) -> bool:
@@ -194,6 +196,8 @@ class Rollout(Record, tag="rollout"):
     """True if it has failed only because nodes couldn't prepare its tasks (`admit.commands.retries`)."""
     awaited: Annotated[tuple[str, ...], since(8)] = ()
     """The names of the missing members that it waits for. It has no deadline meanwhile."""
+    lacked_ports: Annotated[bool, since(9)] = False
+    """True if `cause` is that a new task didn't listen."""
 
     @property
     def key(self) -> str:

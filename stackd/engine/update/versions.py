@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
+from stackd.engine.slots.start_ports import remember_start_ports
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -87,6 +88,8 @@ def with_history(view: View, before: Service, present: PreviousSpec, changed: Se
         replace(present, spec=spec) if wanted is not None and wanted.is_up_to_date(task) else earlier_version(before, task)
         for spec, task in sorted(tasks.items())
     )
+    if not present.is_unproven and changed.spec != before.spec:
+        changed = replace(changed, served_by_versions=remember_start_ports(view, before))
     return replace(
         changed,
         has_worked=any(one and one.spec == changed.spec and not one.is_unproven for one in (present, before.previous)),

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.listening import IMAGE_PORT, format_ports
+from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, format_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
@@ -26,11 +26,21 @@ def describe_readiness(view: View, service: Service, started: Sequence[Task]) ->
         return ""
     if older := _older_node(view, [task.node_id for task in started]):
         return f"as soon as it runs, because {older} has an older stackd"
-    places = filter(None, (format_ports(sorted(ports - {IMAGE_PORT})), "its image's port" if IMAGE_PORT in ports else ""))
-    seconds = service.settings.update.progress_deadline_ns / SECOND
-    return f"once it listens on {' and '.join(places)}" + (
-        f"; otherwise the release fails after {seconds:g} s" if seconds else ""
-    )
+    secondary = {port for awaited, _ in _waits(view, service, started) for port in (*awaited.secondary, *awaited.guessed)}
+    if required := ports - secondary:
+        condition = f"once it listens on {_format_places(required)}"
+    else:
+        condition = f"once it listens on one of {_format_places(secondary)}"
+    if not (seconds := service.settings.update.progress_deadline_ns / SECOND):
+        return condition
+    return f"{condition}; otherwise the release fails after {seconds:g} s"
+
+
+def _format_places(ports: set[int]) -> str:
+    places = [format_ports(sorted(ports - {IMAGE_PORT}))]
+    if IMAGE_PORT in ports:
+        places.append("its image's port")
+    return " and ".join(filter(None, places))
 
 
 def describe_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
@@ -51,10 +61,16 @@ def describe_requests(view: View, service: Service, started: Sequence[Task], *, 
 
 def _awaited(view: View, service: Service, started: Sequence[Task]) -> set[int]:
     ports = set[int]()
+    for awaited, has_check in _waits(view, service, started):
+        ports.update(awaited.moved if has_check else awaited.ports)
+    return ports
+
+
+def _waits(view: View, service: Service, started: Sequence[Task]) -> Iterator[tuple[AwaitedPorts, bool]]:
+    """Yield each different wait of the `started` tasks, and whether that task has a health check."""
     for (_, has_check), task in {(task.must_serve, is_checked(view, task)): task for task in started}.items():
         if (awaited := awaited_ports(view, service, task)) is not None:
-            ports.update(awaited.moved if has_check else awaited.ports)
-    return ports
+            yield awaited, has_check
 
 
 def _older_node(view: View, nodes: Sequence[str]) -> str:

@@ -236,7 +236,7 @@ class Dispatcher:
                         self._touch(task.node_id, task.id)
                 case Service() if self._view.ledger.underway.count(row.id):
                     for task in self._view.tasks_of_service(row.id):  # nor does a new port of a route
-                        if task.must_serve:
+                        if task.must_serve or task.may_serve:
                             self._touch(task.node_id, task.id)
                 case Cluster():
                     for session in self._sessions.values():

@@ -17,7 +17,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
-from stackd.manager.views.ports import UNSERVED_PORT, advice_on_ports
+from stackd.manager.views.ports import PORT_RULE_SWITCH, UNSERVED_PORT, advice_on_ports
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
 
@@ -90,6 +90,7 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
         case Symptom.NOT_LISTENING:
             kind, what, why = UNSERVED_PORT, "is waiting for its program to listen", status.message
             then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
+            then += f"; {PORT_RULE_SWITCH}"
         case Symptom.NOT_CHECKED:
             what, why, then = "is waiting for its health check", "no check has finished yet", logs
         case Symptom.UNFINISHED:

@@ -19,6 +19,8 @@ from stackd.manager.views.tasks import task_name
 UNSERVED_PORT = "port"
 """Kind of the problem of a port on which nothing listens."""
 
+PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd.update.wait_for_ports: false`"
+
 SLOW_START_NS = 30 * SECOND
 """Time for which a running task may listen on nothing without a warning."""
 
@@ -95,6 +97,14 @@ def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> 
         task=task_name(view, service.name, first.task),
         expected=not first.is_routed,  # many files publish ports for features that are turned off
     )
+
+
+def with_port_switch(view: View, service: Service, hint: str) -> str:
+    """Add the key that turns the port rule off to the hint for a failed update, if that rule has failed it."""
+    rollout = view.rollouts.get(service.id)
+    if rollout is None or not rollout.lacked_ports:
+        return hint
+    return f"{hint}; {PORT_RULE_SWITCH}"
 
 
 def advice_on_ports(service: Service, sockets: Sequence[ListeningSocket], ports: Sequence[int], key: str) -> str:

@@ -58,6 +58,7 @@ from stackd.manager.views.hints import (
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
+from stackd.manager.views.ports import PORT_RULE_SWITCH, with_port_switch
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
 from stackd.manager.views.service_health import failure_cause, has_no_node, unavailable_nodes
@@ -227,7 +228,8 @@ def _progress_problem(
 def _next_for_wait(view: View, service: Service) -> str:
     if find_port_wait(view, service):
         override = " --override" if source_of(view, service.stack) else ""
-        return f"correct the route's port, or discard the change with `stackd service rollback {service.name}{override}`"
+        discard = f"stackd service rollback {service.name}{override}"
+        return f"correct the route's port, or discard the change with `{discard}`; {PORT_RULE_SWITCH}"
     return f"run `stackd why {service.name}` to see what its tasks are waiting for"
 
 
@@ -312,9 +314,10 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             retry = f"fix the reported error and run `stackd service resume {service.name}`, or deploy a version that works"
             return f"{retry}, or roll back with `{rollback_command(view, service)}`" if _has_working_target(service) else retry
         case ConditionKind.PAUSED if not _has_working_target(service):
-            return f"deploy a version that works; {logs}"
+            return with_port_switch(view, service, f"deploy a version that works; {logs}")
         case ConditionKind.PAUSED:
-            return f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
+            hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
+            return with_port_switch(view, service, hint)
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
@@ -382,6 +385,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         what, then = "was rolled back to its previous version", "deploy a version that works"
         if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
             then += f"; to try the same one again, run `{retry_command(source.name, hold)}`"
+        then = with_port_switch(view, service, then)
     elif service.override and stack is not None and has_left_definition(view, service):
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
         what, then = "was changed by hand", undo_drift_step(view, stack.owner.source, stack.name)

@@ -54,6 +54,7 @@ def read_service_extension(value: Value) -> Extension:
         group=update.read("group", Value.text, None),
         members=update.read("members", lambda field: field.choice(tuple(Membership)), ""),
         max_crashes=update.read("max_crashes", Value.integer, None),
+        wait_for_ports=update.read("wait_for_ports", Value.boolean, None),
         unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
         run=run,
         backup=backup,

@@ -214,6 +214,12 @@ class ServiceSettings(Record):
     """With None they are disposable, except for the folders that `host_folders: local` pins (`engine.state.disposable`)."""
     members: Annotated[Membership | None, since(9)] = None
     """With None, a group always makes members, and a slot template does so if there is data (`engine.state.groups`)."""
+    wait_for_ports: Annotated[bool | None, since(9)] = None
+    """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen."""
+
+    @property
+    def ignores_ports(self) -> bool:
+        return self.wait_for_ports is False
 
 
 class KeyEffect(enum.StrEnum):

@@ -152,7 +152,8 @@ services:
     x-stackd:
       drain: start-first
       executor: process
-      update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order]}
+      update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],
+        wait_for_ports: false}
       unhealthy: keep
       volumes: {logs_and_caches: data}
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,

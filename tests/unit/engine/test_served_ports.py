@@ -2,6 +2,7 @@
 
 import pytest
 
+from stackd.base.time import MINUTE
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
@@ -71,4 +72,68 @@ def test_a_task_does_not_wait_for_the_listeners_of_a_service_that_shares_its_net
     guest = ("guest", a_spec(network_of="web"), settings(depends_on=(Dependency(service="web"),)))
     cluster.deploy(("web", publishing("v2", {8080: 80}), settings()), guest)
     assert any(task.must_serve for task in cluster.live())
+    assert awaited_by_newest(cluster) is None
+
+
+DEBUGGED = {8080: 80, 9229: 9229}
+
+
+def listen(cluster, *ports, after_minutes=0):
+    cluster.round(after_minutes * MINUTE)
+    cluster.report(cluster.running()[0], TaskState.RUNNING, listeners=tuple(ListeningSocket(port=port) for port in ports))
+
+
+def test_a_port_that_was_opened_after_the_start_is_a_guess_for_a_release():
+    cluster = serving(publishing("v1", DEBUGGED), [80])
+    listen(cluster, 80, 9229, after_minutes=1)
+    cluster.run(publishing("v2", DEBUGGED))
+    assert awaited_by_newest(cluster) == AwaitedPorts(ports=(80,), secondary=(80,), guessed=(9229,))
+
+
+def test_a_restart_owes_only_the_ports_of_its_start():
+    cluster = serving(publishing("v1", DEBUGGED), [80])
+    listen(cluster, 80, 9229, after_minutes=1)
+    cluster.report(cluster.live()[0], TaskState.FAILED)
+    assert awaited_by_newest(cluster) == AwaitedPorts(ports=(80,), is_restart=True)
+
+
+@pytest.mark.parametrize(("minutes", "expected"), [(9, AwaitedPorts(ports=(80,))), (11, AwaitedPorts(ports=(), guessed=(80,)))])
+def test_the_first_port_belongs_to_the_start_until_the_progress_deadline(minutes, expected):
+    cluster = serving(publishing("v1", {8080: 80}), [])
+    listen(cluster, 80, after_minutes=minutes)
+    cluster.run(publishing("v2", {8080: 80}))
+    assert awaited_by_newest(cluster) == expected
+
+
+def test_a_port_of_the_start_stays_owed_if_it_is_closed_and_opened_again():
+    cluster = serving(publishing("v1", {8080: 80}), [80])
+    listen(cluster, after_minutes=60)
+    listen(cluster, 80)
+    cluster.run(publishing("v2", {8080: 80}))
+    assert awaited_by_newest(cluster) == AwaitedPorts(ports=(80,))
+
+
+def test_a_return_to_an_earlier_version_owes_its_own_ports_after_its_tasks_are_forgotten():
+    cluster = serving(first := publishing("v1", DEBUGGED), [80])
+    for number in range(2, 9):
+        cluster.run(publishing(f"v{number}", DEBUGGED))
+        cluster.settle()
+        listen(cluster, 9229)
+    cluster.run(first)
+    assert awaited_by_newest(cluster) == AwaitedPorts(ports=(80,))
+
+
+def test_a_missing_secondary_port_is_not_passed_on():
+    cluster = serving(publishing("v1", DEBUGGED), [80, 9229])
+    cluster.run(publishing("v2", DEBUGGED))
+    assert awaited_by_newest(cluster).secondary == (80, 9229)
+    cluster.settle()
+    listen(cluster, 80)
+    cluster.report(cluster.live()[0], TaskState.FAILED)
+    assert awaited_by_newest(cluster).ports == (80,)
+
+
+def test_nothing_is_awaited_with_the_rule_turned_off():
+    cluster = serving(publishing("v1", {8080: 80}), [80])
+    cluster.run(publishing("v2", {8080: 80}), settings(wait_for_ports=False))
     assert awaited_by_newest(cluster) is None

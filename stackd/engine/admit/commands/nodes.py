@@ -13,6 +13,7 @@ from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, Report
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.reported_data import record_reported_data
 from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.start_ports import start_ports_after
 from stackd.engine.slots.stranded import adopt_stranded
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
@@ -197,6 +198,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     if before.state < TaskState.ASSIGNED:
         return False  # the task has not been assigned to this node yet
     reported = withhold_output(draft, task, reported)
+    reported = msgspec.structs.replace(reported, start_ports=start_ports_after(draft, task, before, reported))
     if reported.state is before.state:
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and (row.spec.lifecycle or row.spec.keeps_unhealthy):
@@ -277,6 +279,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         lacks_image=reported.lacks_image,
         unconfirmed_ns=_unconfirmed(before, reported),
         listeners=reported.listeners,
+        start_ports=reported.start_ports,
         missing_ports=reported.missing_ports,
         serves_early=reported.serves_early,
         check_interval_ns=reported.check_interval_ns,

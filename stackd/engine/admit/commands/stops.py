@@ -63,7 +63,7 @@ def _stop(draft: Draft, dirty: Dirty, service: Service, stop: Stop, principal: P
         pause_service(draft, dirty, PauseService(name=service.name, principal=principal))
         stop = replace(stop, paused_rollout=rollout.generation)
     data = read_data_at_stop(draft, service, has_worked=worked)
-    service = replace(service, data_at_stop=data, served_at_stop=served_by_service(draft, service.id))
+    service = replace(service, data_at_stop=data, served_at_stop=served_by_service(draft, service))
     service = replace(service, stop=stop, has_worked=worked, frozen="", version=draft.next_version)
     draft.put(service)
     end_run(draft, dirty, service, f"stopped by {stop.by}")

@@ -17,7 +17,7 @@ from stackd.engine.state.model.cluster import DOCKER_API_LEVEL
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
 from stackd.engine.state.stops import DataAtStop, Stop
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
-from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owner, PreviousSpec, StartGate
+from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owner, PreviousSpec, ServedAtStart, StartGate
 from stackd.spec.stack import ROUTE_RULES_LEVEL, GenericResource, ServiceSettings, TaskSpec, UpdateOrder
 
 UPDATE_ORDER_LEVEL = 4
@@ -113,6 +113,8 @@ class Service(Record, tag="service"):
     data_at_stop: Annotated[DataAtStop | None, since(8)] = None
     served_at_stop: Annotated[tuple[str, ...], since(8)] = ()
     """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
+    served_by_versions: Annotated[tuple[ServedAtStart, ...], since(9)] = ()
+    """What a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
 
     @property
     def key(self) -> str:
@@ -230,6 +232,8 @@ class Task(Record, tag="task"):
     """The routes and published ports that its predecessor served (`orchestrate.served_ports`)."""
     is_withdrawn: Annotated[bool, since(8)] = False
     """True while it gets no new connections, because it is unhealthy and another task isn't."""
+    may_serve: Annotated[tuple[str, ...], since(9)] = ()
+    """Like `must_serve`, but only a guess: the published ports that its predecessor opened after its start."""
 
     @property
     def key(self) -> str:

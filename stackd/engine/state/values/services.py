@@ -25,6 +25,13 @@ class PreviousSpec(Record):
     """True if this version was replaced before it had worked."""
 
 
+class ServedAtStart(Record):
+    """The `names` of the routes and published ports that the tasks of an earlier spec served at their start."""
+
+    spec: SpecDigest
+    names: tuple[str, ...]
+
+
 class NextVersion(Record):
     """A submitted service update that is queued until the services in its `depends_on` are ready, or a job's running
     attempts have ended. `at` is its submission time. With `skips_run`, a job takes the version without running it.

@@ -119,3 +119,51 @@ def test_a_health_check_excuses_neither_a_loopback_address_nor_a_mistyped_port(a
             assert (bench.runner.status.is_ready, bench.runner.status.missing_ports) == (False, (80,))
 
     scenario(main)
+
+
+PUBLISHED = AwaitedPorts(ports=(80, 9229), secondary=(80, 9229))
+ROUTED = AwaitedPorts(ports=(80, 9229), secondary=(9229,))
+DEBUGGED = AwaitedPorts(ports=(80,), secondary=(80,), guessed=(9229,))
+GUESSED = AwaitedPorts(ports=(), guessed=(9229,))
+
+
+@pytest.mark.parametrize(
+    ("awaited", "sockets", "runs_after"),
+    [
+        (PUBLISHED, on(80), 30),
+        (PUBLISHED, on(80) + on(9229, "127.0.0.1"), 30),
+        (replace(PUBLISHED, is_alone=True), on(80), 30),
+        (ROUTED, on(80), 30),
+        (DEBUGGED, on(80), 30),
+        (DEBUGGED, on(9229), 30),
+        (GUESSED, (), 10),
+    ],
+)
+def test_a_secondary_port_delays_a_task_for_ten_seconds_after_it_is_reachable(awaited, sockets, runs_after):
+    async def main(host):
+        async with starting(host, awaited, sockets=sockets, listen_seconds=20) as bench:
+            await asyncio.sleep(runs_after - 1)
+            assert bench.state is TaskState.STARTING
+            await asyncio.sleep(3)
+            assert (bench.state, bench.runner.status.missing_ports) == (TaskState.RUNNING, ())
+
+    scenario(main)
+
+
+@pytest.mark.parametrize(
+    ("awaited", "sockets"),
+    [
+        (PUBLISHED, ()),
+        (PUBLISHED, on(3000)),
+        (ROUTED, on(9229)),
+        (DEBUGGED, on(80, "127.0.0.1") + on(9229)),
+        (GUESSED, on(9229, "127.0.0.1")),
+    ],
+)
+def test_an_unreachable_task_keeps_waiting_although_it_has_secondary_ports(awaited, sockets):
+    async def main(host):
+        async with starting(host, awaited, sockets=sockets) as bench:
+            await asyncio.sleep(100)
+            assert bench.state is TaskState.STARTING
+
+    scenario(main)
