@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
@@ -36,7 +37,9 @@ def may_get_volume(task: TaskProgress, name: str) -> bool:
 
 async def check_data(task: TaskProgress, inventory: VolumeInventory) -> None:
     """Raise TaskFault unless the task's data is what the cluster has recorded. Report the volumes that it will create."""
-    await inventory.check(data_names(task.assignment, task.spec, task.status))
+    # Creating a folder creates its parents, and an empty one would pass for another task's missing data.
+    parents = (str(parent) for path in writable_folders(task.spec) for parent in PurePosixPath(path).parents)
+    await inventory.check((*data_names(task.assignment, task.spec, task.status), *parents))
     if task.status.state is TaskState.PREPARING and (new := await inventory.absent(volume_names(task.assignment, task.spec))):
         task.amend(replace(task.status, new_volumes=new))
 
