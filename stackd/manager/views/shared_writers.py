@@ -51,7 +51,7 @@ def shared_directory_problems(view: View) -> Iterator[ProblemView]:
 
 
 def planned_sharing_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
-    """Yield the lasting warnings of the deployed `stacks`, and one for each other directory that they begin to share."""
+    """Yield the lasting warnings of the deployed `stacks`, and mention the other directories that they begin to share."""
     if not stacks:
         return
     lasting = [problem for problem in shared_directory_problems(after) if problem.stack in stacks]
@@ -65,21 +65,23 @@ def planned_sharing_warnings(before: View, after: View, stacks: Collection[str])
 
 
 def _newly_shared(view: View, stacks: Collection[str], directories: set[Directory]) -> Iterator[WarningView]:
-    """Yield a warning for each of `directories` that several services mount. Their tasks may not exist yet."""
+    """Yield a warning for each set of services that mount the same of `directories`. Their tasks may not exist yet."""
     if not directories:
         return
     users: defaultdict[Directory, list[Service]] = defaultdict(list)
     for service in view.services.values():
         for directory in _mounted_directories(view, service) & directories:
             users[directory].append(service)
+    shared: defaultdict[str, list[str]] = defaultdict(list)
     for directory in sorted(users):
         if len(users[directory]) < 2:
             continue
         own = sorted(service.name for service in users[directory] if service.stack in stacks)
         names = _list_names(own, len(users[directory]), "a service of another stack")
-        subject = f"host path {directory.name}" if is_folder(directory.name) else str(directory)
+        shared[names].append(f"the host path {directory.name}" if is_folder(directory.name) else f"the {directory}")
+    for names, subjects in shared.items():
         yield WarningView(
-            message=f"{names} can each write to the {subject}",
+            message=f"{names} can each write to {', '.join(subjects)}",
             hint="mount it with `:ro` where a service only reads; later plans won't repeat this",
         )
 
