@@ -12,36 +12,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from stackd.base.errors import StackdError
+from stackd.cli.local_repository import repository_root
 from stackd.content.archive import pack
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.remote import repository_of
 from stackd.gitops.worktree import worktree
 from stackd.spec import dotenv
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
-
-
-def repository_root(folder: Path) -> Path | None:
-    """Return the root of the git repository that contains the absolute path `folder`, or None."""
-    return next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), None)
-
-
-def repositories_of(top: Path) -> set[str]:
-    """Return the local repository `top` and its remotes, in the form of `repository_of`."""
-    remotes = (line.split(" ", 1)[-1] for line in git_lines(top, "config", "--get-regexp", r"^remote\..*\.url$"))
-    return set(map(repository_of, (str(top), *remotes)))
-
-
-def git_lines(top: Path, *arguments: str) -> list[str]:
-    """Return the lines that a git command prints, or none if it fails."""
-    try:
-        done = subprocess.run(["git", "-C", str(top), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    except FileNotFoundError:
-        return []
-    return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()
 
 
 def checkout_tree(folder: Path) -> GitTree:

@@ -41,6 +41,8 @@ class StackFile:
     path: str
     loaded: LoadedStack
     inputs: StackInputs | None = None
+    is_name_guessed: bool = False
+    """True if the stack is only named after its file or folder."""
 
     @property
     def folder(self) -> str:
@@ -105,7 +107,8 @@ def load_candidate(
         if error.code == "spec.file.missing" and not candidate.in_source.is_declared:
             hint = "-f paths are relative to the current directory"
         return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)
-    return StackFile(candidate.display_path, loaded, inputs), loaded.warnings
+    is_named = selection.name or candidate.in_source.is_declared or loaded.sources.scalar("name")
+    return StackFile(candidate.display_path, loaded, inputs, is_name_guessed=not is_named), loaded.warnings
 
 
 def read_inputs(candidate: Candidate, selection: StackSelection, environment: Mapping[str, str]) -> StackInputs:

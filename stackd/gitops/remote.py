@@ -99,7 +99,7 @@ def _refuse(url: str) -> Remote:
 
 def repository_of(url: str) -> str:
     """Reduce a git URL to its host and path, which are the same over HTTPS and SSH."""
-    place = re.sub(r"^(\w+://)?([^/@]*@)?", "", url)
+    place = re.sub(r"^(\w+://)?([^/]*@)?", "", url)
     return re.sub(r":(\d+/)?", "/", place, count=1).rstrip("/").removesuffix(".git").rstrip("/")
 
 

@@ -66,6 +66,15 @@ from stackd.spec.key_positions import KeyPosition
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 
+class StackOrigin(Message, frozen=True, kw_only=True):
+    """The git repository of a stack's file: its path on the client, and the hosts and paths of its remotes."""
+
+    stack: str
+    checkout: str
+    remotes: tuple[str, ...] = ()
+    is_name_guessed: bool = False
+
+
 class ApplyRequest(Message, frozen=True, kw_only=True):
     """Request to deploy stacks.
 
@@ -99,6 +108,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     author: str = ""
     subject: str = ""
     refreshes_images: bool = False
+    origins: tuple[StackOrigin, ...] = ()
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -132,6 +142,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     preview_ns: int = 0
     suffix: str = ""
     refreshes_images: bool = False
+    origins: tuple[StackOrigin, ...] = ()
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.cli.apply.interfaces import Cluster
 from stackd.cli.apply.uploads import upload_file
+from stackd.cli.local_repository import repository_root
 from stackd.cli.stack_loading import StackFile
 from stackd.content.uploads import pack_upload
 from stackd.engine.state.host_policy import is_within
@@ -87,7 +88,6 @@ class ProjectFiles:
 
     def _pack(self, file: StackFile, source: str) -> Packed | None:
         """Archive the path `source`, or return None if it stays a bind mount."""
-        from stackd.cli.checkout import repository_root  # lazy import: takes 0.1 s
 
         path, project = os.path.realpath(source), Path(file.folder).resolve()
         name = f"{os.path.relpath(source, file.folder)} of {file.spec.name}"

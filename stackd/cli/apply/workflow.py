@@ -12,6 +12,7 @@ from stackd.api.views import PlanView
 from stackd.base.time import Duration
 from stackd.cli.apply.build import push_images
 from stackd.cli.apply.interfaces import Cluster, Follow, Takeover, User
+from stackd.cli.apply.origins import stack_origins
 from stackd.cli.apply.planning import request_plan
 from stackd.cli.apply.preparation import PreparedStacks
 from stackd.cli.apply.project_files import ProjectFiles
@@ -97,6 +98,7 @@ class Deployment:
         request = PlanRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
+            origins=stack_origins(files),
             adopt=options.adopt,
             brief=True,
             as_written=options.as_written or self.find_takeover is not None,
@@ -120,6 +122,8 @@ class Deployment:
 
     def _confirm(self, files: Sequence[StackFile], plan: PlanView, stopped: Sequence[str]) -> bool:
         """Ask about what the plan would lose or take over. Return True if consent was required, so that the plan must hold."""
+        if plan.foreign_stacks:
+            self.user.offer_to_stop(f"Replace another repository's stack {', '.join(plan.foreign_stacks)}?")
         if plan.replaced_volumes:
             self.user.offer_to_stop(f"Continue with empty volumes in place of {', '.join(plan.replaced_volumes)}?")
         ours = {file.spec.name for file in files}
@@ -140,6 +144,7 @@ class Deployment:
         return ApplyRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
+            origins=stack_origins(files),
             adopt=options.adopt,
             base_version=base_version,
             reverts=options.reverts,

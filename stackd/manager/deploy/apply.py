@@ -27,6 +27,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
+from stackd.manager.deploy.guessed_names import foreign_stack_warnings, repositories_to_store
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings
 from stackd.manager.deploy.retries import retry_stacks
@@ -110,6 +111,7 @@ class DeployHandlers:
             reverts=request.reverts,
             alone=request.alone,
             homes=request.homes,
+            repositories=tuple((origin.stack, repositories_to_store(origin)) for origin in request.origins),
             environment=environment,
             ignored_keys=ignored_keys if request.lists_compose_keys else (),
         )
@@ -200,6 +202,7 @@ class DeployHandlers:
                 abandoned.set()
         warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks, KeyUser.of(caller)))
         previews = preview_warnings(copy.view, request.stacks) if request.preview_ns and not made.refused else ()
+        foreign = {} if made.refused else foreign_stack_warnings(before, request)
         taken = () if made.refused else takeover_warnings(before, request.stacks, request.environment)
         return msgspec.structs.replace(
             made,
@@ -209,7 +212,9 @@ class DeployHandlers:
                 *warnings,
                 *previews,
                 *taken,
+                *foreign.values(),
             ),
+            foreign_stacks=tuple(foreign),
             environment=request.environment,
             is_preview=bool(request.preview_ns),
         )

@@ -8,9 +8,9 @@ import click
 
 from stackd.api.control.cluster_file import EXPORT_CLUSTER, ExportRequest
 from stackd.base.errors import Refused, StackdError
-from stackd.cli.checkout import repositories_of, repository_root
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.cli.render.formats import document
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.files import path_inside

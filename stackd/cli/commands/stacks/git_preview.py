@@ -15,6 +15,7 @@ import msgspec
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.time import Instant
+from stackd.cli.local_repository import repository_root
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
@@ -44,7 +45,7 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
     """Return the stack specs of `files`. The stacks in `names` are loaded as if they were deployed from git, which changes
     their relative bind mounts. Raises SpecErrors if their mounted files can't be sent to nodes.
     """
-    from stackd.cli.checkout import checkout_tree, repository_root  # lazy import: takes 0.1 s, and few plans need it
+    from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s, and few plans need it
 
     trees, specs = {}, []
     for file in files:
@@ -75,7 +76,7 @@ def git_source_problems(
     directory outside a git repository is not checked. The managers are assumed to have the `exported` variables that a `.env`
     file can't supply.
     """
-    from stackd.cli.checkout import checkout_tree, ignored_files, repository_root  # lazy import: takes 0.1 s
+    from stackd.cli.checkout import checkout_tree, ignored_files  # lazy import: takes 0.1 s
     from stackd.gitops.reader import StackReader
 
     if not strict and repository_root(root.resolve()) is None:

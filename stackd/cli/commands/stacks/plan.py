@@ -20,6 +20,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, WarningView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
+from stackd.cli.apply.origins import stack_origins
 from stackd.cli.apply.planning import request_plan
 from stackd.cli.apply.project_files import ProjectFiles
 from stackd.cli.commands.read_stacks import read_stacks
@@ -148,6 +149,7 @@ def plan(
             request = PlanRequest(
                 stacks=as_committed(files, committed),
                 files=tuple(file.path for file in files),
+                origins=stack_origins(files),
                 adopt=adopt,
                 environment=selection.environment,
                 suffix=selection.suffix,

@@ -13,8 +13,8 @@ from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, SourceView
 from stackd.base.errors import SpecErrors, StackdError
-from stackd.cli.checkout import git_lines, repositories_of
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.local_repository import git_lines, repositories_of
 from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root

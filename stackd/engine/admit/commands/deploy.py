@@ -77,7 +77,13 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if given.alone:
         _check_new(draft, given)
-    return _deploy(draft, dirty, given, freed=set())
+    applied = _deploy(draft, dirty, given, freed=set())
+    repositories = dict(given.repositories)
+    for name in given.stack_names:
+        stack = draft.stacks.get(name)
+        if stack is not None and name in repositories:
+            draft.put(msgspec.structs.replace(stack, repositories=repositories[name]))
+    return applied
 
 
 def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:

@@ -242,6 +242,7 @@ class DeploymentWriter:
                 suffix=suffix,
                 stop=present.stop if present else None,
                 data=stack_data(draft, manifest.name),
+                repositories=present.repositories if present else (),
             )
         )
         kind = "stack.changed" if present else "stack.created"

@@ -74,12 +74,14 @@ class ApplyStacks(DeployRevision):
     - `base_version`: identifies the cluster state that `stackd plan` saw, or 0 for any state.
     - `alone`: each stack is new and has one standalone service with the stack's name.
     - `homes`: the nodes that already have the services' volume data.
+    - `repositories`: the values of `Stack.repositories`, by stack. An older cluster drops them.
     """
 
     source: str = ""
     base_version: int = 0
     alone: Annotated[bool, since(4)] = False
     homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
+    repositories: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 class DeployCommit(DeployRevision):

@@ -54,6 +54,8 @@ class Stack(Record, tag="stack"):
     """Set while the whole stack is stopped. New services inherit it."""
     data: Annotated[StackData, since(7)] = StackData()
     external_volumes: Annotated[tuple[str, ...], since(8)] = ()
+    repositories: Annotated[tuple[str, ...], since(9)] = ()
+    """The remotes of the git repository that it was last applied from, or the path of one without remotes."""
 
     @property
     def key(self) -> str:

@@ -1,0 +1,33 @@
+"""Identifies the git repository that contains a local folder."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from stackd.gitops.remote import repository_of
+
+
+def repository_root(folder: Path) -> Path | None:
+    """Return the root of the git repository that contains the absolute path `folder`, or None."""
+    return next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), None)
+
+
+def repositories_of(top: Path) -> set[str]:
+    """Return the local repository `top` and its remotes, in the form of `repository_of`."""
+    return {repository_of(str(top)), *remotes_of(top)}
+
+
+def remotes_of(top: Path) -> tuple[str, ...]:
+    """Return the hosts and paths of a repository's remotes, without their credentials."""
+    lines = git_lines(top, "config", "--get-regexp", r"^remote\..*\.url$")
+    return tuple(sorted({repository_of(line.split(" ", 1)[-1]) for line in lines}))
+
+
+def git_lines(top: Path, *arguments: str) -> list[str]:
+    """Return the lines that a git command prints, or none if it fails."""
+    try:
+        done = subprocess.run(["git", "-C", str(top), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except FileNotFoundError:
+        return []
+    return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()
