@@ -15,6 +15,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from tests.support.failure_list import FailureList
 from tests.support.interruption import Interruption
 from tests.support.needs import lack_of
 from tests.support.registry_isolation import disable_tag_resolution
@@ -50,6 +51,11 @@ gc.set_threshold(20_000)
 _INTERRUPTION = Interruption()
 
 _BASIC_PATHS = tuple(Path(__file__).with_name("basic.txt").read_text().split())
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if path := os.environ.pop("STACKD_FAILURE_LIST", ""):  # some tests start a pytest that is meant to fail
+        config.pluginmanager.register(FailureList(path))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

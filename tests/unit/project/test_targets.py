@@ -25,7 +25,7 @@ def test_github_workflow_and_the_release_run_cover_every_stage():
     release = set(listed.pop("release").split())
     matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
     assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"system"}
-    assert listed.keys() - release == {"unit", "simulation", "integration"}, "only the parts of `system` are left out"
+    assert listed.keys() - release == {"system"}, "it runs the parts of `system` as stages of their own"
 
 
 @pytest.mark.needs("actionlint")
