@@ -168,6 +168,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "stackd.spec.cron": {"schedule_of": "parse_schedule", "zone_of": "load_time_zone"},
     "stackd.spec.deploy": {"word": "enum_or_default"},
     "stackd.spec.docker.body": {"said": "omit_empty"},
+    "stackd.spec.dotenv": {"with_variable_files": "stackd.spec.variables:with_variable_files"},
     "stackd.spec.encrypted": {"check_legible": "reject_encrypted", "parted": "split_key"},
     "stackd.spec.environment": {"literally": "literal_value_warning"},
     "stackd.spec.interpolate": {"SET_AGAIN": "ENCODING_HINT"},

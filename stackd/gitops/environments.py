@@ -17,6 +17,7 @@ from stackd.gitops.discovery import SUFFIXES, is_conventional
 from stackd.gitops.patterns import matches
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
 from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import nearest
 
 OTHER_ENVIRONMENT = "is only for"
@@ -37,6 +38,8 @@ class Overlay(NamedTuple):
 
 def as_overlay(path: str) -> Overlay | None:
     """Split a path such as `shop/stack.staging.yaml` or `shop/.env.staging`. Return None for other paths."""
+    if posixpath.basename(path).startswith(f"{VARIABLES_FILE}."):
+        path = path.removesuffix(ENCRYPTED_SUFFIX)
     stem, extension = posixpath.splitext(path)
     base, word = posixpath.splitext(stem) if extension in SUFFIXES else (stem, extension)
     is_overlay = extension in SUFFIXES or posixpath.basename(base) == VARIABLES_FILE
@@ -128,9 +131,9 @@ def _misspelt(settings: SourceSettings, overlays: Iterable[tuple[str, str]], *, 
         if name not in settings.known_environments and ((near := nearest(name, settings.known_environments)) or is_strict):
             other = f"list {name} under environments in {SETTINGS_FILE}, or the file under exclude"
             message = f'{posixpath.basename(path)} is named after the unknown environment "{name}"'
-            yield Problem(
-                "environment.unknown", message, Position(path), f'did you mean "{near}"? Or {other}' if near else other
-            )
+            hint = f'did you mean "{near}"? Or {other}' if near else other
+            was_ignored = path.endswith(ENCRYPTED_SUFFIX)  # by stackd 1.2, whose commits must still deploy
+            yield Problem("environment.unknown", message, Position(path), hint, "warning" if was_ignored else "error")
 
 
 def _duplicates(settings: SourceSettings, overlays: Iterable[tuple[str, str]]) -> Iterator[Problem]:

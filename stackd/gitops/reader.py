@@ -28,10 +28,15 @@ from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, l
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
 from stackd.spec.digest import blob_digest
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
+from stackd.spec.variables import SHADOWED, UNAVAILABLE
+
+_SOURCE_WARNINGS = ("spec.variable.unset", "spec.include.path", "environment.shared", SHADOWED, UNAVAILABLE)
+"""The warnings of stack files that a source reports. `stackd validate` shows the others."""
 
 
 class StackReader:
@@ -102,7 +107,7 @@ class StackReader:
         left_out = {(one.file, one.name) for one in broken}
         return ReadResult(
             stacks=share_networks([stack for stack in stacks if (stack.file, stack.spec.name) not in left_out]),
-            problems=misnamed if settings.skips_errors else _errors(problems),
+            problems=_errors(misnamed) if settings.skips_errors else _errors(problems),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
             unseen=scan.unseen,
             digest=self._digest(),
@@ -189,6 +194,7 @@ class StackReader:
                 pack=pack,
                 kind_of=recorder.kind_of,
                 named_environment=self._named_environment,
+                is_source=True,
             )
             context = with_source_rules(context, self._settings.value, file, text)
             stack = load_stack(text, context, override_texts(file, recorder.text))
@@ -200,10 +206,7 @@ class StackReader:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), read_hint(file, exc))
             problem = Mask.of_variables(environment.used.items()).problem(problem)
             return _Parsed(file, None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
-        # `stackd validate` shows the other warnings
-        unset = tuple(
-            one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path", "environment.shared")
-        )
+        unset = tuple(one for one in stack.warnings if one.code in _SOURCE_WARNINGS)
         return _Parsed(file, stack, unset, recorder.seen, frozenset(environment.used), recorder.packed, recorder.kinds)
 
     def _digest(self) -> str:
@@ -270,7 +273,7 @@ class _Parsed:
         """Return the paths and hashes of the files read for this stack, encoded as input for the hash of the whole
         repository.
         """
-        lines = (f"{self.file.path}\0{path}\0{seen.digest}\0" for path, seen in sorted(self.seen.items()))
+        lines = (f"{self.file.path}\0{path}\0{seen.digest}\0" for path, seen in sorted(self.seen.items()) if seen.digest)
         return "".join(lines).encode(errors="surrogateescape")
 
     @cached_property
@@ -327,6 +330,8 @@ class _RecordingFiles:
             data = self._files.read(path)
         except StackdError as exc:
             self._note(path, fingerprint, exc.code.encode())
+            if path.endswith(ENCRYPTED_SUFFIX):  # earlier releases didn't look for it, and an upgrade must keep the label
+                self.seen[path] = _FileState(fingerprint, "")
             raise
         self._note(path, fingerprint, data)
         return data

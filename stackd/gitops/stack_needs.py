@@ -18,13 +18,13 @@ from stackd.gitops.shared_objects import conflicts_between, share_networks, unde
 from stackd.gitops.snapshot import SourceTree, TreeFiles
 from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
-from stackd.spec.encrypted_variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack, load_document
 from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import External, ExternalKind, StackSpec
+from stackd.spec.variables import UNAVAILABLE
 
 _UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home", UNAVAILABLE)
 _NOT_NEEDED = frozenset({PROJECT_NAME, FILE_LIST, FILE_SEPARATOR})
@@ -56,6 +56,8 @@ class StackNeeds:
     variables: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     secret_files: tuple[str, ...] = ()
+    env_files: tuple[str, ...] = ()
+    """Those of `secret_files` that are named under `env_file`."""
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
     images: tuple[str, ...] = ()
@@ -174,14 +176,16 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         defaults=loaded.around.defaults,
     )
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
+    lost = (looked_up.names & ignored_variables.keys()) - loaded.environment.origins.keys() - _NOT_NEEDED
     return StackNeeds(
         stack=stack,
         paths=file.paths,
         has_loaded=not errors,
         host_access=allowlist_entries(denied_host_access(spec, DATA_FOLDERS)),
-        variables=tuple(sorted({*unset.values(), *(looked_up.names & ignored_variables.keys() - _NOT_NEEDED)})),
+        variables=tuple(sorted({*unset.values(), *lost})),
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.key)),
+        env_files=tuple(_from_root(file, name) for error, name in missing.items() if ".env_file" in error.key),
         volumes=_seeded_volumes(file, spec),
         images=tuple(one.subject for one in warnings if one.code == NEEDS_BUILD),
         errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),

@@ -16,6 +16,7 @@ from stackd.base.masking import Mask
 from stackd.posting.plan_values import without_earlier_values
 from stackd.spec.entry_changes import ABSENT
 from stackd.spec.passwords import URL_PASSWORD, is_password_name, passwords_in
+from stackd.spec.placeholders import PLACEHOLDER
 from stackd.spec.redact import HIDDEN, HIDDEN_NEW
 
 _OBJECT_KEYS = ("image", "depends_on", "secrets", "configs")
@@ -42,7 +43,7 @@ def hide_passwords(plan: PlanView, variables: Iterable[tuple[str, str]]) -> Plan
 
 def _passwords(name: str, value: str) -> list[str]:
     """Return the passwords in a value, and the words into which a command line would split them."""
-    return [part for password in passwords_in(name, value) for part in (password, *password.split())]
+    return [part for password in passwords_in(name, PLACEHOLDER.sub("", value)) for part in (password, *password.split())]
 
 
 def _hide_in_service(service: ServicePlanView, mask: Mask) -> ServicePlanView:
@@ -68,7 +69,7 @@ def _hide_in_entry(entry: ChangeView, mask: Mask) -> ChangeView:
 
 
 def _hide_in_value(key: str, value: str, mask: Mask) -> str:
-    if value in _NO_VALUE:
+    if value in _NO_VALUE or PLACEHOLDER.fullmatch(value):
         return value
     if is_password_name(key):
         return HIDDEN

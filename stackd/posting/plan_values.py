@@ -16,13 +16,16 @@ from stackd.api.views import ChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
 from stackd.spec.changes import as_json, declared_field
 from stackd.spec.entry_changes import ABSENT
+from stackd.spec.placeholders import PLACEHOLDER
 from stackd.spec.redact import HIDDEN, HIDDEN_NEW
 from stackd.spec.stack import StackSpec
 
 _OPTIONS = frozenset({"options", "driver_options"})
 """Spec fields whose values are always hidden, because drivers take passwords there."""
 
-_NAMES = frozenset({"image", "digest", "source", "target", "network", "host", "service", "protocol", "mode", "type", "tls"})
+_NAMES = frozenset(
+    {"image", "digest", "variable", "source", "target", "network", "host", "service", "protocol", "mode", "type", "tls"}
+)
 """Spec fields that name an object or a choice. Their old values are shown, or a plan couldn't say what it removes."""
 
 _IDENTIFIERS = frozenset({"action", "name", "stack", "task", "code", "key", "file", "digest", "commit", "changes", "entries"})
@@ -81,12 +84,16 @@ def without_earlier_values(entries: Sequence[ChangeView], masked: Sequence[Chang
     value of the same variable.
     """
     pairs = list(zip(entries, masked, strict=True))
-    private = {_list_of(entry) for entry, shown in pairs if shown.after != entry.after}
+    private = {_list_of(entry) for entry, shown in pairs if shown.after != entry.after or _becomes_encrypted(entry)}
     found = []
     for entry, shown in pairs:
         is_unmasked = shown.before == entry.before and entry.before not in ABSENT
         found.append(replace(shown, before=HIDDEN) if is_unmasked and _list_of(entry) in private else shown)
     return tuple(found)
+
+
+def _becomes_encrypted(entry: ChangeView) -> bool:
+    return entry.field != "secrets" and len(PLACEHOLDER.findall(entry.after)) > len(PLACEHOLDER.findall(entry.before))
 
 
 def _list_of(entry: ChangeView) -> str:

@@ -20,10 +20,12 @@ from stackd.spec import compose_dialect, dotenv, encrypted
 from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
+from stackd.spec.misplaced_variables import report_misplaced
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
@@ -33,6 +35,7 @@ from stackd.spec.read.service import Base, WrittenService
 from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack
 from stackd.spec.rebase import rebased_service, rebased_stack
 from stackd.spec.source_map import SourceMap
+from stackd.spec.variables import Variables
 
 T = TypeVar("T")
 
@@ -72,12 +75,15 @@ class Assembled:
 def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, problems: Problems) -> Assembled:
     """Merge the files in `texts`, with later files overriding earlier ones. Raises SpecErrors only for invalid YAML."""
     assembler = _Assembler(parse, around, problems)
-    document = assembler.stack(texts, _FileContext(around.environment))
+    environment = Variables.of(around, problems)
+    document = assembler.stack(texts, _FileContext(environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
     used = frozenset(
         one for one in assembler.interpolated if one[0] not in (ENVIRONMENT_VARIABLE, compose_dialect.PROJECT_NAME)
     )
-    return Assembled(document, assembler.sources, frozenset(assembler.read_paths), assembler.env_file_format, used)
+    return Assembled(
+        document, assembler.sources, frozenset(assembler.read_paths | environment.files.paths), assembler.env_file_format, used
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +92,7 @@ class _FileContext:
     (relative to the first file), and the chain of files that `include` it.
     """
 
-    environment: Mapping[str, str]
+    environment: Variables
     folder: str = ""
     include_chain: tuple[str, ...] = ()
 
@@ -138,10 +144,8 @@ class _Assembler:
         for root in roots:
             self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
         if self._as_compose:
-            name = {
-                compose_dialect.PROJECT_NAME: self._project_name(roots, place) + self._load_context.named_environment.suffix
-            }
-            place = replace(place, environment=layered(place.environment, name))
+            name = self._project_name(roots, place) + self._load_context.named_environment.suffix
+            place = replace(place, environment=place.environment.with_default(compose_dialect.PROJECT_NAME, name))
         stack = self._stack_of(*first, place)
         for root, display_path in others:
             stack = self._overridden(stack, root, self._stack_of(root, display_path, place))
@@ -177,8 +181,12 @@ class _Assembler:
         if self._as_compose and "PWD" not in place.environment:
             compose_dialect.resolve_working_directory(root, place.folder)
         environment = RecordingEnvironment(place.environment)
-        interpolate(root, environment, self._problems, as_compose=self._as_compose)
-        self.interpolated.update(environment.used.items())
+        secret = place.environment.encrypted
+        for value in interpolate(root, environment, self._problems, as_compose=self._as_compose):
+            secret.assume_not_empty(value)
+        if secret:
+            report_misplaced(root, secret, self._problems)
+        self.interpolated.update((name, value) for name, value in environment.used.items() if not secret.used_in(value))
         if self._as_compose:
             compose_dialect.drop_repeated_items(root)
             compose_dialect.split_mount_options(root)
@@ -293,23 +301,20 @@ class _Assembler:
                     hint = f"to use a file next to {self._load_context.shown(path)}, write its path relative to the base file"
                     self._problems.warning("spec.include.path", message, self.sources.position(key), hint)
 
-    def _included_environment(self, located: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
+    def _included_environment(self, located: Located[Include], file: _File, folder: str) -> Variables:
         """Return the variables for an included file.
 
         The including file's variables take precedence over the include's `env_file`, or else the `.env` in its directory.
         """
         outer = file.context.environment
         paths = [posixpath.join(file.context.folder, path) for path in located.value.env_files]
-        contents = {path: self._read(path, located) for path in paths}
+        is_named = bool(paths)
         if not paths and folder != file.context.folder:
-            path = posixpath.join(folder, dotenv.VARIABLES_FILE)
-            contents[path] = self._optional(path)
-        found: dict[str, str] = {}
-        for path, data in contents.items():
-            if data is not None and self._fits_env_limit(data, located):
-                text = FileText(data, self._load_context.shown(path))
-                found |= dotenv.parse(text, layered(outer, found), self._problems)
-        return layered(outer, found)
+            paths = [posixpath.join(folder, dotenv.VARIABLES_FILE)]
+        texts: dict[str, FileText] = {}
+        for path in paths:
+            texts |= self._env_texts(path, located, outer, is_required=is_named)
+        return outer.with_files(texts)
 
     def _add_included(self, own: StackDocument, included: StackDocument, located: Located[Include]) -> StackDocument:
         """Add an included stack to the including one. An include only adds; changing a definition takes an override file."""
@@ -413,15 +418,22 @@ class _Assembler:
         As in the Docker CLI, a variable that is empty or has no value takes its value from the environment in which the stack
         is loaded, if set. With Compose's syntax for env files, an empty one stays empty, as in Compose.
         """
+        outside = file.context.environment
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
         for located in written.env_files:
-            joined |= self._env_file(located, file, joined)
-            secret = encrypted.secret_of(posixpath.join(file.context.folder, located.value.path))
-            if secret in self.env_secrets:
-                secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
+            named = posixpath.join(file.context.folder, located.value.path)
+            as_compose = self._as_compose and located.value.format != "raw"
+            for path, text in self._env_texts(named, located, outside, is_required=located.value.required).items():
+                if path != named and as_compose:
+                    earlier = {name: value for name, value in joined.items() if value is not None}
+                    joined |= outside.encrypted.read(text, path, {**earlier, **outside.own}, self._problems)
+                    continue
+                joined |= self._env_file(path, text.text, located, file, joined)
+                secret = encrypted.secret_of(path)
+                if secret in self.env_secrets:
+                    secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
         joined |= written.document.environment
-        outside = file.context.environment
         unset = (None,) if self._as_compose else (None, "")
         filled = {name: outside.get(name, value) if value in unset else value for name, value in joined.items()}
         for name, value in filled.items():
@@ -433,14 +445,23 @@ class _Assembler:
         used = (*written.document.secrets, *secrets.values())
         return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
 
-    def _env_file(self, located: Located[EnvFileDocument], file: _File, earlier: Mapping[str, str | None]) -> dict[str, str]:
+    def _env_texts(self, path: str, located: Located[object], known: Variables, *, is_required: bool) -> dict[str, FileText]:
+        """Return an env file and then its encrypted copy, by path. Either one is enough."""
+        copy = known.files.encrypted_copy(path)
+        data = self._read(path, located) if is_required and copy is None else self._optional(path)
+        texts = {}
+        if data is not None:
+            texts[path] = FileText(data, self._load_context.shown(path))
+        if copy is not None:
+            texts[path + ENCRYPTED_SUFFIX] = copy
+        return {name: text for name, text in texts.items() if self._fits_env_limit(text.text, located)}
+
+    def _env_file(
+        self, path: str, data: bytes, located: Located[EnvFileDocument], file: _File, earlier: Mapping[str, str | None]
+    ) -> dict[str, str]:
         """Return the variables of an env file. A file shared by several services is parsed once, unless it may refer to the
         variables of `earlier` files.
         """
-        path = posixpath.join(file.context.folder, located.value.path)
-        data = self._optional(path) if not located.value.required else self._read(path, located)
-        if data is None or not self._fits_env_limit(data, located):
-            return {}
         as_compose = self._as_compose and located.value.format != "raw"
         if as_compose and earlier and b"$" in data:
             known = {name: value for name, value in earlier.items() if value is not None}

@@ -152,7 +152,7 @@ def format_item(value: Any) -> str:
         return value
     if isinstance(value, dict) and "digest" in value:
         content = f" ({value['digest'][:8]})" if value["digest"] else ""
-        return f"{value['source']}{content}"
+        return f"{value.get('variable') or value['source']}{content}"
     if isinstance(value, dict) and "network" in value:
         details = ", ".join((*value["aliases"], *value["addresses"], *map("=".join, value["driver_options"].items())))
         return f"{value['network']} ({details})" if details else str(value["network"])

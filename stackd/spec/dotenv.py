@@ -17,11 +17,9 @@ from collections.abc import Mapping
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
 from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import EncryptedVariables
 from stackd.spec.environment import warn_of_lookalike
 from stackd.spec.interpolate import Interpolation
-from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, layered
-from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
+from stackd.spec.load_context import FileText, layered
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
 
@@ -39,37 +37,29 @@ _COMPOSE_ESCAPE = re.compile(r'\\([abfnrtv\\"$])')
 _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "v": "\v", "n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 """Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
-
-def with_variable_files(
-    around: LoadContext, problems: Problems, *, skip_encrypted: bool = False
-) -> tuple[Mapping[str, str], frozenset[str]]:
-    """Return the variables for `${VAR}` in a stack file: the caller's environment, plus those that only `.env` files set. Also
-    return the paths looked up in the Compose project directory, so that they can be watched.
-
-    Errors in the files are added to `problems`. With `skip_encrypted`, an encrypted `.env` is ignored, because it is meant for
-    `env_file`.
-    """
-    found: dict[str, str] = {}
-    name = around.named_environment.name
-    outer = layered({ENVIRONMENT_VARIABLE: name}, around.environment) if name else around.environment
-    paths = [VARIABLES_FILE] if around.variable_files is None else []
-    paths += [f"{VARIABLES_FILE}.{name}"] if name else []
-    texts = _texts(around, paths, problems)
-    own = [text for text in texts if not (skip_encrypted and is_encrypted(text.text))]
-    for text in (*own, *(around.variable_files or ())):
-        found |= parse(
-            text, layered(outer, found), problems, as_compose=COMPOSE_FORMAT in (around.env_file_format, around.dialect)
-        )
-    skipped = EncryptedVariables((one for one in texts if one not in own), problems, is_error=around.dialect == COMPOSE_DIALECT)
-    return layered(outer, found, skipped), frozenset(paths)
+_STATEMENT = re.compile(
+    r"""^[ \t]*(?:\#.*|(?P<export>export[ \t]+)?(?P<name>[\w.\[\]-]+)[ \t]*"""
+    r"""(?:[=:](?:[ \t]*(?P<quoted>(?s:"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')))?(?P<rest>.*)|\#.*)?)\r*$""",
+    re.ASCII | re.MULTILINE,
+)
+_ESCAPE_OR_BREAK = re.compile(r"\\.|[\r\n]", re.DOTALL)
+_LONE_RETURN = re.compile(r"\r(?![\r\n])")
 
 
-def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, as_compose: bool = False) -> dict[str, str]:
+def parse(
+    text: FileText,
+    environment: Mapping[str, str],
+    problems: Problems,
+    *,
+    as_compose: bool = False,
+    fallback: Mapping[str, str] | None = None,
+) -> dict[str, str]:
     """Return the variables that a `.env` file sets, including those that are also in `environment`. With `as_compose`, a name
     without a value takes the one in `environment`, and a `$` that starts no variable is literal rather than an error.
+    `fallback` has the variables that the file's own lines take precedence over.
     """
     if is_encrypted(text.text):
-        hint = "interpolated values are visible to other users: list the file under `env_file`, or use `secrets`"
+        hint = "keep labels plain; for variables, encrypt the plain file again with `stackd secret encrypt`"
         problems.error("spec.env_file.bad", "the file is encrypted with SOPS", Position(text.file), hint)
         return {}
     try:
@@ -85,33 +75,61 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *,
             "remove it: environment variables cannot contain NUL bytes",
         )
         return {}
-    return _Reader(source, environment, problems, as_compose).read()
+    return _Reader(source, environment, fallback or {}, problems, as_compose).read()
 
 
-def _texts(around: LoadContext, paths: list[str], problems: Problems) -> list[FileText]:
-    found = []
-    for path in paths:
-        try:
-            found.append(FileText(around.files.read(path), around.shown(path)))
-        except StackdError as error:
-            if error.code != "spec.file.missing":
-                problems.error(error.code, error.message, Position(around.shown(path)), error.hint)
-    return found
+def on_single_lines(text: str) -> str:
+    """Rewrite an env file as SOPS needs it, with one NAME=VALUE or comment on each line. Compose reads the same values from it.
+
+    An empty value loses its quotes, so that it is visibly empty after encryption. Invalid lines stay as they are.
+    """
+    folded = _STATEMENT.sub(_on_single_line, _LONE_RETURN.sub("\n", text))
+    return "\n".join(lines_of(folded)).rstrip("\n") + "\n"
+
+
+def _on_single_line(statement: re.Match[str]) -> str:
+    if statement["name"] is None:
+        return statement[0].lstrip()
+    name = f"export {statement['name']}" if statement["export"] else statement["name"]
+    rest = statement["rest"]
+    if rest is None:
+        return f"# {statement[0].lstrip()}"  # it would take its value from the shell
+    quoted = statement["quoted"] or ""
+    if not quoted[1:-1] and not _COMMENT.sub("", rest).strip():
+        return f"{name}=\n{rest.strip()}".rstrip()
+    if "\n" in quoted and quoted.startswith("'"):
+        escaped = re.sub(r'[\\"$]', r"\\\g<0>", quoted[1:-1].replace("\\'", "'"))
+        quoted = f'"{escaped}"'
+    return f"{name}={_ESCAPE_OR_BREAK.sub(_escaped_break, quoted)}{rest}"
+
+
+def _escaped_break(found: re.Match[str]) -> str:
+    """Write a line break in double quotes as an escape. A backslash before it is literal, and so is doubled."""
+    if found[0][-1] not in "\r\n":
+        return found[0]
+    return found[0].encode("unicode_escape").decode()
 
 
 class _Reader:
     """Parser for one `.env` file."""
 
-    def __init__(self, source: SourceText, environment: Mapping[str, str], problems: Problems, as_compose: bool) -> None:
+    def __init__(
+        self,
+        source: SourceText,
+        environment: Mapping[str, str],
+        fallback: Mapping[str, str],
+        problems: Problems,
+        as_compose: bool,
+    ) -> None:
         self._as_compose = as_compose
-        self._inherited = environment if as_compose else {}
+        self._inherited = layered(environment, fallback) if as_compose else {}
         self._source = source
         self._text = source.text
         self._problems = problems
         self._line = 0
         self._line_start = 0
         self._found: dict[str, str] = {}
-        self._interpolation = Interpolation(layered(environment, self._found), problems, as_compose=as_compose)
+        self._interpolation = Interpolation(layered(environment, self._found, fallback), problems, as_compose=as_compose)
 
     def read(self) -> dict[str, str]:
         while self._line_start <= len(self._text):

@@ -66,16 +66,19 @@ class _InterpolationError(Exception):
     hint: str | None = None
 
 
-def interpolate(root: Node, environment: Environment[str, str], problems: Problems, *, as_compose: bool = False) -> None:
+def interpolate(root: Node, environment: Environment[str, str], problems: Problems, *, as_compose: bool = False) -> set[str]:
     """Replace `${VAR}` expressions in the values of a stack file's YAML tree, in place, and add errors to `problems`. Only the
     top-level keys in SECTIONS, such as `services`, are visited. With `as_compose`, a `$` that starts no variable is literal.
+
+    Return the values for which it mattered that they aren't empty.
     """
     if not isinstance(root, Mapping):
-        return
+        return set()
     interpolation = Interpolation(environment, problems, as_compose=as_compose)
     for section in SECTIONS:
         if section in root.entries:
             interpolation.visit(root.entries[section].value)
+    return interpolation.not_empty
 
 
 ENCODING_HINT = "set the variable again in a shell with a UTF-8 locale"
@@ -103,6 +106,7 @@ class Interpolation:
     """Interpolates variables in the YAML nodes of one stack file. A node shared by several aliases is visited once."""
 
     def __init__(self, environment: Environment[str, str], problems: Problems, *, as_compose: bool = False) -> None:
+        self.not_empty: set[str] = set()
         self._as_compose = as_compose
         self._environment = environment
         self._problems = problems
@@ -148,6 +152,8 @@ class Interpolation:
         value = self._environment.get(reference.name)
         given = bool(value) if reference.operator.startswith(":") else value is not None
         operator = reference.operator[-1:]
+        if value and reference.operator.startswith(":") and (operator == "?" or any(reference.word)):
+            self.not_empty.add(value)
         if operator == "+":
             return self._expand(reference.word, scalar) if given else ""
         if operator == "-" and not given:

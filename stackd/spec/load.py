@@ -36,17 +36,20 @@ from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
 from stackd.spec.defaults import with_chosen_defaults
 from stackd.spec.document import BuildDocument, StackDocument
-from stackd.spec.dotenv import VARIABLES_FILE, with_variable_files
+from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.encrypted import reject_encrypted
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX, is_made_for_variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
+from stackd.spec.read.defaults import includes_defaults, written_defaults
 from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.resolve.stack import resolve, stack_name
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.tree import Event, Kind, build
+from stackd.spec.variables import OWN_VALUES_DEFAULTS, Variables, with_variable_files
 
 T = TypeVar("T")
 
@@ -59,6 +62,8 @@ MAX_PURE_CHARACTERS = 128 * 1024
 """Maximum file length for the pure Python YAML parser, which takes about a second for this much. Larger files need the C
 parser, so they must quote colons inside brackets.
 """
+
+_EARLY_KEYS = re.compile(rb"dialect|defaults")
 
 _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
 """Characters that YAML 1.2 forbids (section 5.1), except surrogates, which decoding already rejects."""
@@ -76,6 +81,10 @@ class LoadedDocument:
     problems: Problems
     side_files: frozenset[str]
     variables: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
+
+    @property
+    def environment(self) -> Variables:
+        return Variables.of(self.around, self.problems)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +106,8 @@ class LoadedStack:
     dialect: str = ""
     defaults: str = ""
     """The `defaults` that the source's settings choose."""
+    env_files: frozenset[str] = frozenset()
+    """Those of `side_files` that were looked up for their variables."""
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -131,6 +142,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         loaded.variables,
         loaded.around.dialect,
         around.defaults,
+        frozenset(loaded.environment.files.paths),
     )
 
 
@@ -148,12 +160,44 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
 
     Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
+    defaults = around.defaults
+    for layer in (FileText(text, around.file), *overrides):  # these two keys decide how env files are read
+        if _EARLY_KEYS.search(layer.text.replace(b"\0", b"")):
+            root = parse(layer.text, layer.file, Problems())
+            around = replace(around, dialect=written_text(root, "x-stackd", "dialect") or around.dialect)
+            defaults = written_defaults(root) or defaults
+    if includes_defaults(defaults, OWN_VALUES_DEFAULTS):
+        return _load_document(text, around, overrides, prefers_own=True)
+    loaded = _load_document(text, around, overrides, skip_encrypted=True)
+    layers = (text, *(layer.text for layer in overrides if around.named_environment.name))
+    if _needs_skipped_files(loaded, has_env_file=any(b"env_file" in layer for layer in layers)):
+        return _load_document(text, around, overrides)
+    return loaded
+
+
+def _needs_skipped_files(loaded: LoadedDocument, *, has_env_file: bool) -> bool:
+    """Return True if stackd 1.2 would have refused a stack that was loaded without its encrypted files, or if it lacks a
+    variable of a file that was encrypted since.
+    """
+    files = loaded.environment.files
+    if not files.skipped_paths:
+        return False
+    if loaded.problems.codes:
+        return True
+    if not has_env_file and not all(path.endswith(ENCRYPTED_SUFFIX) for path in files.skipped_paths):
+        return True
+    missing = {name for name in files.skipped if name not in loaded.environment}
+    if any(secret.environment in missing for secret in loaded.document.secrets.values()):
+        return True
+    unset = {warning.subject for warning in loaded.problems.warnings() if warning.code == "spec.variable.unset"}
+    return any(is_made_for_variables(files.skipped[name].text) for name in missing & unset)
+
+
+def _load_document(
+    text: bytes, around: LoadContext, overrides: Sequence[FileText], *, skip_encrypted: bool = False, prefers_own: bool = False
+) -> LoadedDocument:
     problems = Problems()
-    for one in (one for one in (FileText(text, around.file), *overrides) if b"dialect" in one.text.replace(b"\0", b"")):
-        chosen = written_text(parse(one.text, one.file, Problems()), "x-stackd", "dialect")  # before .env, whose syntax it sets
-        around = replace(around, dialect=chosen or around.dialect)
-    layers = (text, *(one.text for one in overrides if around.named_environment.name))
-    environment, looked_for = with_variable_files(around, problems, skip_encrypted=any(b"env_file" in one for one in layers))
+    environment, looked_for = with_variable_files(around, problems, skip_encrypted=skip_encrypted, prefers_own=prefers_own)
     around = replace(around, environment=environment, variable_files=(), merged=(around.file, *(one.file for one in overrides)))
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
     around = replace(around, env_file_format=COMPOSE_FORMAT if around.dialect == COMPOSE_DIALECT else assembled.env_file_format)
@@ -163,6 +207,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
     document = with_chosen_defaults(with_profiles(assembled.document, active), around)
     _warn_of_base_values(document, around, assembled.sources, problems)
+    _check_named_variables(document, environment, assembled.sources, problems)
     if (suffix := around.named_environment.suffix) and (name := stack_name(document, around, Problems())):
         document = msgspec.structs.replace(document, name=name + suffix)
         try:
@@ -172,6 +217,24 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files, assembled.variables)
 
 
+def _check_named_variables(document: StackDocument, variables: Variables, sources: SourceMap, problems: Problems) -> None:
+    """Report the encrypted variables that are read by name, for something other than a secret."""
+    if not variables.encrypted:
+        return
+    uses = {f"configs.{key}.environment": config.environment for key, config in document.configs.items()}
+    for where, name in {**uses, "the choice of profiles": "COMPOSE_PROFILES"}.items():
+        for variable in variables.encrypted.used_in(variables.get(name, "")):
+            variable.report_misplaced(where, sources.position(where) or Position(variable.file), problems)
+
+
+def _exists(path: str, around: LoadContext) -> bool:
+    try:
+        around.files.read(path)
+    except StackdError:
+        return False
+    return True
+
+
 def _warn_of_base_values(document: StackDocument, around: LoadContext, sources: SourceMap, problems: Problems) -> None:
     """Warn if a service gets `.env` as its `env_file` but not `.env.NAME`, which by itself only supplies `${VARIABLES}`."""
     environment = around.named_environment.name
@@ -179,9 +242,7 @@ def _warn_of_base_values(document: StackDocument, around: LoadContext, sources: 
     for name, service in document.services.items() if environment else ():
         paths = {posixpath.normpath(one.path) for one in service.env_file}
         if VARIABLES_FILE in paths and own not in paths:
-            try:
-                around.files.read(own)
-            except StackdError:
+            if not _exists(own, around) and not _exists(own + ENCRYPTED_SUFFIX, around):
                 return
             message = f"service {name} gets the values of {VARIABLES_FILE} in {environment}, and not those of {own}"
             hint = f"add `env_file: {own}` to the service in the overlay of {environment}"

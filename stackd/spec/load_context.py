@@ -87,6 +87,8 @@ class LoadContext:
     """The paths of `file` and its override files, as shown in errors. The loader fills them in."""
     defaults: str = ""
     """The `defaults` that the source's settings choose, or ""."""
+    is_source: bool = False
+    """`environment` is that of a daemon, which all its sources share, and not the caller's shell."""
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""

@@ -52,7 +52,9 @@ def test_secrets_and_configs_reach_tasks_and_are_rotated(tmp_path):
             assert user.type(f"stackd exec {stack}_proxy cat /etc/nginx/conf.d/default.conf") == text
 
 
-@PAGE.followed("Secrets in git", "Edit an encrypted file", "Encrypt an env file", "Manage the keys")
+@PAGE.followed(
+    "Secrets in git", "Edit an encrypted file", "Commit the variables of `.env`", "Encrypt an env file", "Manage the keys"
+)
 @pytest.mark.needs("git", "sops")
 def test_encrypted_files_are_deployed_from_git_edited_and_read_by_sops(tmp_path):
     with reader_of(tmp_path, environment={}) as user:
@@ -62,14 +64,18 @@ def test_encrypted_files_are_deployed_from_git_edited_and_read_by_sops(tmp_path)
         user.follow(PAGE["Secrets in git", 1])
         user.write("ops/app.env", "TOKEN=confidential\n")
         user.follow(PAGE["Encrypt an env file"])
-        stack = one_service(API, secrets=["db_settings", "db_password"], env_file="app.env")
+        user.write("ops/.gitignore", ".env\n")
+        user.write("ops/.env", "TAG=1.4\nPIN=confidential-too\n")
+        user.follow(PAGE["Commit the variables of `.env`"])
+        image = API.replace("1.4", "${TAG}")
+        stack = one_service(image, secrets=["db_settings", "db_password"], env_file="app.env", environment={"CODE": "${PIN}"})
         user.write("ops/shop.yaml", stack | PAGE["Secrets in git", 2].yaml)
         push(user)
         user.type("stackd source add ops --git ~/git/ops.git; stackd sync --wait")
         password = user.type("stackd exec shop_web cat /run/secrets/db_password")
         assert re.fullmatch("[0-9a-f]{64}", password)
         assert shows(f"password: ...{password}", user.type("stackd exec shop_web cat /run/secrets/db_settings"))
-        assert "TOKEN=confidential" in user.type("stackd exec shop_web env")
+        assert {"TOKEN=confidential", "CODE=confidential-too"} <= set(user.type("stackd exec shop_web env").split())
         user.type(f"git grep -e {password} -e confidential", code=1)
 
         user.type(f"export EDITOR='sed -i s/{password}/edited/'")

@@ -35,7 +35,7 @@ from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
-from stackd.spec.stack import AUTO, CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
+from stackd.spec.stack import AUTO, CONTAINER, ContainerSpec, FileRef, NetworkSpec, TaskSpec
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +50,8 @@ class TaskContext:
     spec: TaskSpec
     files: Mapping[BlobDigest, bytes] = field(repr=False)
     networks: Mapping[str, NetworkSpec] = field(default_factory=dict)
+    variables: tuple[FileRef, ...] = ()
+    """The secrets of encrypted variables, once their values are in `spec`."""
 
     @property
     def id(self) -> TaskId:

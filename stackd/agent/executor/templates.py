@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import msgspec
 
 from stackd.agent.executor.base import TaskContext, with_container
+from stackd.agent.executor.secret_variables import with_secret_variables
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.records import Pairs
 from stackd.engine.state.template_values import TaskIdentity, template_values
@@ -55,7 +56,8 @@ def expand_templates(context: TaskContext, node: NodeDescription, *, port: int =
         hostname=_expand(container.hostname, values, "hostname"),
         mounts=tuple(_mount(mount, values) for mount in container.mounts),
     )
-    return with_container(context, filled)
+    context = replace(context, variables=tuple(ref for ref in container.secrets if ref.variable))
+    return with_container(context, with_secret_variables(filled, context.files))
 
 
 def render_file(context: TaskContext, ref: FileRef, node: NodeDescription) -> RenderedFile | None:
@@ -143,7 +145,7 @@ class _TemplateFunctions:
 
     def _has_secret(self, value: str) -> bool:
         """Return True if an environment value may come from a secret, in whole or in part."""
-        refs = self._context.spec.container.secrets
+        refs = (*self._context.spec.container.secrets, *self._context.variables)
         texts = [_text(data).strip() for ref in refs if (data := self._context.files.get(ref.digest))]
         return bool(value) and any(value in text or (text and text in value) for text in texts)
 

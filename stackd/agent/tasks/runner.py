@@ -17,6 +17,7 @@ from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
+from stackd.agent.executor.secret_variables import hide_secret_program
 from stackd.agent.executor.storage import StorageBackend
 from stackd.agent.tasks.next_action import LocalOrders, Operation, Presence, Surroundings, Wait, next_action
 from stackd.agent.tasks.operations import TaskHooks, TaskOperations
@@ -60,6 +61,7 @@ class TaskRunner:
         """Set after the first attempt to look up the task on the host, whether or not it succeeded."""
         self._task = task
         self._node = node
+        self._files = context.files
         self._operations = TaskOperations(task, controller, context, hooks)
         self._orders = LocalOrders()
         self._archive_log = hooks.archive_log
@@ -213,6 +215,7 @@ class TaskRunner:
                 fault = _fault_of(exc)
                 if fault.retry is Retry.NEVER:
                     log.exception("task operation failed unexpectedly: task=%s operation=%s", self.assignment.name, action.name)
+            fault.message = hide_secret_program(fault.message, self.spec.container, self._files)
             if fault.retry is Retry.NEVER and action not in _ALWAYS_RETRIED:
                 attempt = functools.partial(self._fail, fault)
                 continue

@@ -24,6 +24,7 @@ from stackd.gitops.directory import DirectoryFiles
 from stackd.images.reference import parse_reference, split_version
 from stackd.spec.decoding import decoded
 from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import nearest
 from stackd.util.files import write_atomic
 
@@ -206,7 +207,12 @@ def _variable_files(stack: LocalStack, file: str) -> dict[str, str]:
     """Return the `.env` files that apply to `file` of a stack, in order of precedence. An included file also has its own."""
     names = (f"{VARIABLES_FILE}.{stack.environment}", VARIABLES_FILE) if stack.environment else (VARIABLES_FILE,)
     paths = (*map(stack.loaded.around.shown, names), posixpath.join(posixpath.dirname(file), VARIABLES_FILE))
-    return {path: decoded(DirectoryFiles(Path(), confined=False).read(path), path) for path in paths if os.path.isfile(path)}
+    used = {encrypted.path for encrypted in stack.loaded.environment.encrypted.files()}
+    found = {}
+    for path in (name for plain in paths for name in (plain + ENCRYPTED_SUFFIX, plain)):
+        if path in used or (path in paths and os.path.isfile(path)):
+            found[path] = decoded(DirectoryFiles(Path(), confined=False).read(path), path)
+    return found
 
 
 def _check_images(request: ImageRequest, before: LocalStack, after: LocalStack, wanted: Mapping[str, str]) -> None:

@@ -44,6 +44,9 @@ def find_replacement(image: Scalar, new: str, variable_files: Mapping[str, str])
         current = Replacement(file, start + variable.start("default"), start + variable.end("default"), variable["default"])
     if current is None or not old.endswith(current.text + variable["tail"]):
         raise _not_editable(image, f"no .env file gives {name} a literal value")
+    text = variable_files.get(current.file, "")
+    if "\nsops_mac=" in text and "\nsops_mac_only_encrypted=true" not in text:
+        raise _not_editable(image, f"the SOPS checksum of {current.file} covers {name}")
     head = old.removesuffix(current.text + variable["tail"])
     if (value := re.fullmatch(f"{re.escape(head)}(.*){re.escape(variable['tail'])}", new)) is None:
         raise _not_editable(image, f"no value of {name} makes it {new}")

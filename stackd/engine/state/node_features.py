@@ -23,4 +23,7 @@ LEVEL_7_SPECS = "specs-level-7"
 LEVEL_8_SPECS = "specs-level-8"
 """Feature flag of nodes that know the fields of feature level 8 in task specs, assignments and routes."""
 
-SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS}
+LEVEL_9_SPECS = "specs-level-9"
+"""Feature flag of nodes that know the fields of feature level 9 in task specs, assignments and routes."""
+
+SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS, 9: LEVEL_9_SPECS}

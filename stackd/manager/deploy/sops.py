@@ -10,6 +10,7 @@ import posixpath
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -22,6 +23,7 @@ from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.values import FileKey, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.deploy.variable_values import VariableValues
 from stackd.security.keys import Purpose
 from stackd.security.sops.env_warnings import env_file_warnings
 from stackd.security.sops.file import EncryptedFile
@@ -76,39 +78,54 @@ class SopsDecryptor:
         return found
 
     def _stack(self, stack: StackSpec, who: KeyUser, problems: list[Problem]) -> StackSpec:
-        if not any(secret.encrypted for secret in stack.secrets):
+        if not stack.variable_files and not any(secret.encrypted for secret in stack.secrets):
             return stack
+        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who))
         secrets = []
+        try:
+            variables.check_not_empty()
+        except StackdError as error:
+            problems.append(_problem(error, stack.variable_files[0].path))
         for secret in stack.secrets:
             try:
-                data = self._decrypt_cached(secret, who) if secret.encrypted else secret.data
-                secrets.append(msgspec.structs.replace(secret, data=data, encrypted=""))
+                data = self._content(secret, variables, who)
+                secrets.append(msgspec.structs.replace(secret, data=data, encrypted="", from_variables=False))
             except StackdError as error:
-                position = error.position or Position(split_key(secret.encrypted)[0])
-                problems.append(Problem(error.code, error.message, position, error.hint))
-        return msgspec.structs.replace(stack, secrets=tuple(secrets))
+                problems.append(_problem(error, split_key(secret.encrypted)[0]))
+        return msgspec.structs.replace(stack, secrets=tuple(secrets), variable_files=())
 
-    def _decrypt_cached(self, secret: SecretSpec, who: KeyUser) -> bytes:
+    def _content(self, secret: SecretSpec, variables: VariableValues, who: KeyUser) -> bytes:
+        if secret.from_variables:
+            return variables.fill(secret.data.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        if secret.encrypted:
+            return self._decrypt_cached(who, secret.data, *split_key(secret.encrypted))
+        return secret.data
+
+    def _decrypt_cached(self, who: KeyUser, encrypted: bytes, path: str, value: str = "") -> bytes:
         """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the usable age
         keys have changed.
         """
         keys = who.keys_in(self._view())
-        key_parts = (secret.encrypted, *(key.recipient for key in keys))
-        name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
+        key_parts = (path, value, *(key.recipient for key in keys))
+        name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + encrypted).digest()
         if name in self._cache:
             self._cache.move_to_end(name)
             digest, sealed = self._cache[name]
             return self._sealer.open_blob(sealed, digest)
-        path, value = split_key(secret.encrypted)
-        file = EncryptedFile(secret.data, path)
+        file = EncryptedFile(encrypted, path)
         if (data_key := file.data_key(identities(keys, self._sealer))) is None:
-            raise _no_key(self._view(), file, who)
+            error = _no_key(self._view(), file, who)
+            raise StackdError(error.code, error.message, position=Position(path), hint=error.hint)
         data = secret_value(file, data_key, value)
         digest = self._sealer.secret_digest(data)
         self._cache[name] = digest, self._sealer.seal_blob(data, digest)
         if len(self._cache) > CACHE_SIZE:
             self._cache.popitem(last=False)
         return data
+
+
+def _problem(error: StackdError, path: str) -> Problem:
+    return Problem(error.code, error.message, error.position or Position(path), error.hint)
 
 
 def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[StackSpec]) -> Iterator[WarningView]:

@@ -144,12 +144,14 @@ def _without_secrets(stack: StackSpec) -> StackSpec:
 
 
 def _damaged_secrets(stack: StackSpec) -> Iterator[Problem]:
-    for secret in (one for one in stack.secrets if one.encrypted):
+    files = [(file.data, file.path, "") for file in stack.variable_files]
+    secrets = (secret for secret in stack.secrets if secret.encrypted and not secret.from_variables)
+    files += [(secret.data, *split_key(secret.encrypted)) for secret in secrets]
+    for data, path, value in files:
         from stackd.security.sops.secret_value import check_encrypted  # lazy import: most stacks need no cryptography
 
-        path, value = split_key(secret.encrypted)
         try:
-            check_encrypted(secret.data, path, value)
+            check_encrypted(data, path, value)
         except StackdError as error:
             yield Problem(error.code, error.message, error.position or Position(path), error.hint)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.errors import Position, Problem, StackdError
-from stackd.spec import environment
+from stackd.spec import dotenv, environment
 from stackd.spec.decoding import decoded
 from stackd.spec.load_context import FileText
 from stackd.spec.nodes import shortened
@@ -43,3 +43,22 @@ def escaped_newline_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]
         for number, variable, value in environment.assignments(decoded(plaintext, name))
         if value and "\\n" in value
     )
+
+
+def compose_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
+    """Return the likely mistakes in an env file with Compose's syntax. The parser's own messages may quote a password."""
+    problems = Problems()
+    dotenv.parse(FileText(plaintext, name), {}, problems, as_compose=True)
+    found = []
+    for problem in (*problems.errors(), *problems.warnings()):
+        message = problem.message
+        hint = problem.hint
+        if problem.severity == "error":
+            message = "Compose could not read this line, so the file cannot supply variables"
+            hint = "write NAME=VALUE, with the value in single quotes"
+        elif problem.code == "spec.variable.unset":
+            message = "a $ in this value starts a variable that no earlier line sets"
+            hint = "if the $ is part of the value, put the value in single quotes"
+        position = Position(name, problem.position.line if problem.position else 0, 1)
+        found.append(Problem(problem.code, message, position, hint, "warning"))
+    return tuple(found)

@@ -37,6 +37,8 @@ from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
 from stackd.security.sops.yaml_format import YAML
 from stackd.spec.decoding import decoded
+from stackd.spec.dotenv import VARIABLES_FILE, on_single_lines
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import SourceText
 
 _FORMATS = {".yaml": YAML, ".yml": YAML, ".json": JSON, ".env": DOTENV, ".ini": INI}
@@ -130,9 +132,9 @@ class EncryptedFile:
         section = modified.sub(lambda found: found[1] + now, section, count=1)
         return _within_limit(self._format.attach(body, section), self.name)
 
-    def reencrypt_for(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
+    def reencrypt_for(self, key: bytes, recipients: Sequence[str], now: str, rules: EncryptionRules | None = None) -> bytes:
         """Re-encrypt the SOPS file so that exactly the age public keys in `recipients` can decrypt it. The data `key` that
-        encrypts its values is replaced, because removed recipients know the old one.
+        encrypts its values is replaced, because removed recipients know the old one. `rules` replace the file's own.
         """
         if self.metadata.other_key_types or self.metadata.by_comments:
             message = (
@@ -142,7 +144,9 @@ class EncryptedFile:
             )
             hint = "use SOPS: `sops updatekeys FILE`"
             raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
-        return _encrypt_new(*_parse_new(self.open(key).content, self.name), recipients, now, self.metadata.rules)
+        content = self.open(key).content
+        document = _binary_document(content) if self._is_binary else _parse_plaintext(content, self.name, self._format)
+        return _encrypt_new(document, self._format, recipients, now, rules or self.metadata.rules)
 
     def _decrypt_parts(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
         """Decrypt every value and comment of the SOPS file and verify the file's MAC. Return each value or comment paired with
@@ -150,6 +154,7 @@ class EncryptedFile:
         """
         cipher = ValueCipher(key)
         checksum = hashlib.sha512(_MAC_ONLY_ENCRYPTED_SEED if self.metadata.rules.mac_only_encrypted else b"")
+        with_returns = checksum.copy()  # in an env file, SOPS takes the CR of a CRLF for a part of the value
         decrypted: list[tuple[Leaf | Comment, Value | None]] = []
         for part in self._document.parts:
             if isinstance(part, Comment):
@@ -158,8 +163,11 @@ class EncryptedFile:
             value, was_sealed = self._value(cipher, part)
             if value is not None and (was_sealed or not self.metadata.rules.mac_only_encrypted):
                 checksum.update(canonical_bytes(value))
+                with_returns.update(canonical_bytes(value))
+                if self._format is DOTENV and not was_sealed and self._document.source.text.startswith("\r", part.end):
+                    with_returns.update(b"\r")
             decrypted.append((part, value))
-        self._verify_mac(cipher, checksum.hexdigest().upper())
+        self._verify_mac(cipher, checksum.hexdigest().upper(), with_returns.hexdigest().upper())
         return decrypted
 
     def _comment(self, cipher: ValueCipher, comment: Comment) -> str | None:
@@ -214,12 +222,12 @@ class EncryptedFile:
             raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
         return isinstance(leaf.value, str) and is_encrypted_value(leaf.value)
 
-    def _verify_mac(self, cipher: ValueCipher, found: str) -> None:
+    def _verify_mac(self, cipher: ValueCipher, *accepted: str) -> None:
         try:
             expected = str(cipher.decrypt(self.metadata.checksum, self.metadata.modified))
         except ValueDecryptionError:
             expected = ""
-        if not hmac.compare_digest(expected.encode(), found.encode()):
+        if not any(hmac.compare_digest(expected.encode(), found.encode()) for found in accepted):
             message = "SOPS checksum (MAC) mismatch: a value was added, removed or replaced after the file was encrypted"
             hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
             raise StackdError("secret.file.changed", message, position=Position(self.name), hint=hint)
@@ -261,7 +269,7 @@ def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rule
 
 def _parse_new(content: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
     """Parse the plaintext of a new SOPS file, and return it with the format in which it is stored."""
-    file_format = _format_from_name(name)
+    file_format = DOTENV if is_variable_file(name) else _format_from_name(name)
     if file_format is None:
         return _binary_document(content), JSON
     document = _parse_plaintext(content, name, file_format)
@@ -337,6 +345,8 @@ def _read(data: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
 def _parse_plaintext(content: bytes, name: str, file_format: FileFormat) -> SopsDocument:
     """Parse plaintext for encryption, and check that it has values and no `sops` key."""
     source = SourceText(name, decoded(content, name))
+    if file_format is DOTENV and _needs_single_lines(source):
+        source = SourceText(name, on_single_lines(source.text))
     document = (JSON if file_format is YAML and _is_json(source.text) else file_format).read(source)
     if document.section_spans:
         message = f'the key "{PREFIX}" is reserved for SOPS metadata'
@@ -344,6 +354,25 @@ def _parse_plaintext(content: bytes, name: str, file_format: FileFormat) -> Sops
     if not document.leaves:
         raise StackdError("secret.file.damaged", "the file has no values to encrypt", position=Position(name))
     return document
+
+
+def is_variable_file(name: str) -> bool:
+    """Return True for a name such as `.env`, `.env.staging`, `.env.enc` or `app.env.enc`, but not `.env.yaml`."""
+    base = os.path.basename(name).removesuffix(ENCRYPTED_SUFFIX)
+    if base.startswith(f"{VARIABLES_FILE}."):
+        return _format_from_name(base) in (None, DOTENV)
+    return base == VARIABLES_FILE or name.endswith(VARIABLES_FILE + ENCRYPTED_SUFFIX)
+
+
+def _needs_single_lines(source: SourceText) -> bool:
+    """Return True if plaintext has Compose's syntax. A `.env` that SOPS can read stays as it is, since it may be literal."""
+    if os.path.basename(source.file) != VARIABLES_FILE:
+        return is_variable_file(source.file)
+    try:
+        DOTENV.read(source)
+    except StackdError:
+        return True
+    return False
 
 
 def _binary_document(content: bytes) -> SopsDocument:
@@ -362,7 +391,9 @@ def _format_from_content(text: str) -> FileFormat:
         return JSON
     if re.search(r"^sops_\w+=", text, re.MULTILINE):
         return DOTENV
-    return INI if re.search(r"^\[sops\]", text, re.MULTILINE) else YAML
+    if re.search(r"^\[sops\]", text, re.MULTILINE):
+        return INI
+    return DOTENV if re.search(r"^\w+=ENC\[", text, re.MULTILINE) else YAML
 
 
 def _is_json(text: str) -> bool:

@@ -21,7 +21,7 @@ def read_environment(value: Value) -> dict[str, str | None]:
     for name, item in _named(value):
         if value.is_list():
             _warn_of_literal(name, item)
-        if not _is_literal(item):
+        if not _is_literal(item) or (value.is_list() and "=" not in item.text()):
             continue
         if _SECRET_NAME.search(name) and _is_plain_secret(item, name):
             message = f"{item.path}: {name} looks like a secret stored in plain text"

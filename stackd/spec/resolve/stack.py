@@ -33,6 +33,7 @@ from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.dialect import warn_of_dialect, with_dialect
 from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
+from stackd.spec.resolve.variable_secrets import with_variable_secrets
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import (
@@ -50,6 +51,7 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenUnhealthy,
 )
+from stackd.spec.variables import Variables
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
 """Generic stack file names, such as `compose`. A stack with such a file name is named after its directory instead."""
@@ -78,6 +80,7 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     check_canaries(spec, path_problems)
     if not problems.errors():
         warn_of_dialect(stack, written, around, path_problems)
+    spec = with_variable_secrets(spec, Variables.of(around, problems).encrypted)
     return Resolved(spec, frozenset(resolver.contents.read_paths))
 
 

@@ -76,6 +76,8 @@ class FileRef(Record):
     mode: int = 0o444
     digest: BlobDigest = BlobDigest("")
     template: str = ""
+    variable: Annotated[str, since(9)] = ""
+    """If set, the secret isn't mounted. Its content replaces this placeholder in the environment and the commands."""
 
 
 class Healthcheck(Record):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import BlobDigest
 from stackd.base.levels import since
@@ -86,9 +86,30 @@ class SecretSpec(Record):
     driver: str = ""
     driver_options: Pairs = ()
     encrypted: str = ""
+    from_variables: Annotated[bool, since(9)] = False
+    """`data` is text with placeholders, which the leader fills in from the stack's `variable_files`."""
 
     def __repr__(self) -> str:
         return f"SecretSpec(name={self.name!r}, data=<{len(self.data)} bytes>)"
+
+
+class VariableFile(Record):
+    """An encrypted env file on its way to the leader. It is never stored.
+
+    Placeholders name it by `label`. Its values may refer to the `outer` variables, which are those of earlier files. The stack
+    relies on the variables in `not_empty` having content.
+    """
+
+    needs_level: ClassVar[int] = 9
+
+    path: str
+    label: str
+    data: bytes
+    outer: Pairs = ()
+    not_empty: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"VariableFile(path={self.path!r})"
 
 
 class StackSpec(Record):
@@ -101,3 +122,4 @@ class StackSpec(Record):
     networks: tuple[NetworkSpec, ...] = ()
     externals: tuple[External, ...] = ()
     external_volumes: Annotated[tuple[str, ...], since(6)] = ()
+    variable_files: Annotated[tuple[VariableFile, ...], since(9)] = ()

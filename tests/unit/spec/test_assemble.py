@@ -174,7 +174,7 @@ def test_extends_resolves_paths_relative_to_the_base_file() -> None:
 def test_files_used_by_extends_and_their_env_files_are_listed_for_change_detection() -> None:
     files = {"base.yaml": "services: {app: {image: a, env_file: app.env}}", "app.env": "A=1"}
     loaded = load("services: {web: {extends: {file: base.yaml, service: app}}}", files=files)
-    assert loaded.side_files == (".env", "app.env", "base.yaml")
+    assert loaded.side_files == (".env", ".env.enc", "app.env", "app.env.enc", "base.yaml")
 
 
 def test_error_in_an_extended_service_points_to_the_base_file() -> None:
@@ -346,7 +346,7 @@ def test_project_variables_take_precedence_over_those_of_an_included_file() -> N
     loaded = load(other, files=files, environment=tag)
     assert loaded.spec.services[0].task.container.image == "x:1.4-red-redl"
     assert loaded.spec.services[1].task.container.image == "a"
-    assert set(loaded.side_files) == {".env", "db/stack.yaml", "more.env"}
+    assert set(loaded.side_files) == {".env", ".env.enc", "db/stack.yaml", "more.env", "more.env.enc"}
 
 
 def test_missing_env_file_of_an_include_is_an_error() -> None:
@@ -397,7 +397,7 @@ def test_syntax_error_in_an_included_file_points_to_that_file() -> None:
 def test_optional_env_file_may_be_missing() -> None:
     loaded = load("services: {web: {image: a, env_file: [{path: no.env, required: false}]}}")
     assert loaded.spec.services[0].task.container.env == ()
-    assert loaded.side_files == (".env", "no.env")
+    assert loaded.side_files == (".env", ".env.enc", "no.env", "no.env.enc")
 
 
 def test_env_file_of_an_override_wins_over_the_base_environment() -> None:

@@ -62,9 +62,9 @@ def test_sops_config_is_passed_through_encrypted_with_a_warning() -> None:
     assert [warning.code for warning in stack.warnings] == ["spec.config.encrypted"]
 
 
-def test_sops_encrypted_dotenv_file_is_rejected() -> None:
+def test_dotenv_file_that_is_encrypted_as_a_whole_is_rejected() -> None:
     with pytest.raises(SpecErrors, match="encrypted with SOPS") as caught:
-        loaded("", "command: $A", _env=b"A=ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops_mac=x\n")
+        loaded("", "command: $A", _env=b'{"data": "ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]"}')
     assert str(caught.value.position) == "shop/.env"
 
 

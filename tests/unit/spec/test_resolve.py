@@ -130,7 +130,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
         networks=(NetworkSpec(name="shop_default"),),
     )
     assert [one.code for one in loaded.warnings] == ["spec.dialect"]  # for its anonymous volume
-    assert loaded.side_files == ("./password", ".env", "app.env", "site.conf")
+    assert loaded.side_files == ("./password", ".env", ".env.enc", "app.env", "app.env.enc", "site.conf")
 
 
 def test_service_with_only_an_image_gets_all_defaults() -> None:

@@ -34,6 +34,23 @@ def public_keys(daemon: Daemon) -> dict[str, tuple[FileKeyView, ...]]:
     return {"": daemon.call(FILE_KEYS, Empty()).items, RECOVERY: found.recovery} | {one.name: one.keys for one in found.items}
 
 
+def describe_users(daemon: Daemon, recipients: Sequence[str]) -> list[str]:
+    """Say who can deploy a file that is encrypted for `recipients`."""
+    owners = {name for name, found in public_keys(daemon).items() if any(key.recipient in recipients for key in found)}
+    if "" in owners:
+        return [
+            "Every source and user that can deploy to this cluster can use it, except limited users without --decrypt.",
+            "To restrict it, add --environment NAME.",
+        ]
+    if not owners - {RECOVERY}:
+        return ["No stack of this cluster can use it: add the key that `stackd secret keygen --show` prints."]
+    users = ["admins"]
+    for key in daemon.call(ENVIRONMENT_KEYS, Empty()).items:
+        if key.name in owners:
+            users += [*(f"source {name}" for name in key.sources), *(f"user {name}" for name in key.users)]
+    return [f"It can be used by {', '.join(users)}. `stackd secret bind` adds others."]
+
+
 def current_key(found: Sequence[FileKeyView], environment: str) -> str:
     """Return the key for which new files are encrypted. Raises Refused("secret.file.no_key") if there is none."""
     if found:

@@ -14,7 +14,7 @@ from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.api.views import FileKeyView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.commands.objects.environment_keys import current_key, environment_option, public_keys
+from stackd.cli.commands.objects.environment_keys import current_key, describe_users, environment_option, public_keys
 from stackd.cli.commands.objects.recovery_key import set_up_recovery_key
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -85,6 +85,7 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
 @click.command(
     epilog=example(
         "stackd secret encrypt db.yaml",
+        "stackd secret encrypt .env --to .env.enc --plain TAG --plain PORT",
         "stackd secret encrypt staging.secrets.yaml --environment staging",
         "openssl rand -hex 32 | stackd secret encrypt - --to session_key.enc",
         "stackd secret encrypt db.yaml --for age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
@@ -92,19 +93,29 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
 )
 @click.argument("path", metavar="FILE")
 @click.option("--to", metavar="FILE", help="Write to this file instead of encrypting in place.")
+@click.option("--plain", multiple=True, metavar="NAME", help="Don't encrypt this variable of an env file (repeatable).")
 @click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
 @click.option("--recovery", is_flag=True, help="Encrypt a secret of the cluster file: for the recovery key, and no stack.")
 @environment_option
 @host_option
 @pass_invocation
 def encrypt(
-    invocation: Invocation, path: str, to: str | None, others: tuple[str, ...], recovery: bool, environment: str
+    invocation: Invocation,
+    path: str,
+    to: str | None,
+    plain: tuple[str, ...],
+    others: tuple[str, ...],
+    recovery: bool,
+    environment: str,
 ) -> None:
     """Encrypt a file in place so that it can be committed to git.
 
     The file is encrypted for the cluster, in SOPS format. In .yaml, .json, .env and .ini files, keys stay readable and each
     value is encrypted separately; other files are encrypted as a whole. If the repository has a .sops.yaml, it determines the
     recipients and which values are encrypted.
+
+    .env.enc supplies the ${VARIABLES} of the stack beside it, and stands in for `env_file: .env`. When it is written again, it
+    keeps its keys and its plain names.
 
     A value that would change, such as an unquoted 0123, is refused.
 
@@ -120,13 +131,24 @@ def encrypt(
         raise click.UsageError("--recovery cannot be combined with --environment")
     target = Path(to or path)
     content = read_file_or_stdin(path)
-    data, recipients = encrypt_for_recipients(invocation, content, target, others, RECOVERY if recovery else environment)
+    data, recipients = encrypt_for_recipients(invocation, content, target, others, RECOVERY if recovery else environment, plain)
     if data != content or to is not None:
         replace_file(target, data)
     print_env_warnings(content, target)
     click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
+    if not recovery:
+        _print_users(invocation, recipients)
     if len(recipients) == 1 and not recovery:
         click.echo(f"If this one key is lost, nobody can read the file. {_SECOND_KEY.format(target)}", err=True)
+
+
+def _print_users(invocation: Invocation, recipients: tuple[str, ...]) -> None:
+    try:
+        with invocation.daemon() as daemon:
+            lines = describe_users(daemon, recipients)
+    except StackdError:  # with a .sops.yaml, encrypting needs no cluster
+        lines = ["Whoever may use one of these keys can use it. The cluster could not be asked who that is."]
+    click.echo("\n".join(lines), err=True)
 
 
 @click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit db.yaml"))
@@ -146,6 +168,7 @@ def edit(invocation: Invocation, path: Path, environment: str) -> None:
         encryption_policy,
         print_env_warnings,
         replace_file,
+        rules_for_new_file,
         run_editor,
         sops_timestamp,
     )
@@ -164,7 +187,9 @@ def edit(invocation: Invocation, path: Path, environment: str) -> None:
         policy, before = encryption_policy(invocation, path, environment), b""
 
         def encrypt_text(text: bytes) -> bytes:
-            return sops.encrypt(text, str(path), policy.recipients, sops_timestamp(invocation), policy.rules)
+            return sops.encrypt(
+                text, str(path), policy.recipients, sops_timestamp(invocation), rules_for_new_file(path, policy)
+            )
 
     text = before
     while True:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 import shlex
 import shutil
 import signal
@@ -25,16 +26,22 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import current_key, public_keys
 from stackd.cli.core.invocation import Invocation
 from stackd.engine.state.declaration import RECOVERY
+from stackd.gitops.settings import SETTINGS_FILE
 from stackd.security import age
-from stackd.security.sops.env_warnings import env_file_warnings, escaped_newline_warnings
-from stackd.security.sops.file import EncryptedFile, encrypt
+from stackd.security.sops.env_warnings import compose_warnings, env_file_warnings, escaped_newline_warnings
+from stackd.security.sops.file import EncryptedFile, encrypt, is_variable_file
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
+from stackd.security.sops.plain_names import plain_names, rules_with_plain
 from stackd.security.sops.policy import FILE, CreationRule, find_creation_rule
 from stackd.spec.encrypted import is_encrypted
+from stackd.spec.encrypted_variables import is_encrypted_dotenv, is_made_for_variables, names_in
+from stackd.spec.nodes import nearest
 from stackd.util.files import write_atomic
 from stackd.util.input_files import read_path
 
 _IN_MEMORY = ("tmpfs", "ramfs")
+_USUAL_RULES = EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
+_COMPOSE_SETTING = re.compile(rb"""^[^#\n]*\b(?:dialect|env_file): *["']?compose\b(?!\.)""", re.MULTILINE)
 
 
 def sops_timestamp(invocation: Invocation) -> str:
@@ -63,9 +70,7 @@ def encryption_policy(invocation: Invocation, path: Path, environment: str = "",
         raise Refused("secret.file.no_key", message, hint=f"add a rule for the file with the key {current[0]}")
     recovery = (key.recipient for key in held[RECOVERY][:1])
     kept = (one for one in existing if not (environment and one in owners))
-    return rule or CreationRule(
-        tuple(dict.fromkeys((*kept, *current, *recovery))), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
-    )
+    return rule or CreationRule(tuple(dict.fromkeys((*kept, *current, *recovery))), _USUAL_RULES)
 
 
 def _creation_rule(path: Path) -> CreationRule | None:
@@ -80,30 +85,90 @@ def _creation_rule(path: Path) -> CreationRule | None:
 
 
 def encrypt_for_recipients(
-    invocation: Invocation, content: bytes, path: Path, others: Sequence[str], environment: str = ""
+    invocation: Invocation, content: bytes, path: Path, others: Sequence[str], environment: str = "", plain: Sequence[str] = ()
 ) -> tuple[bytes, tuple[str, ...]]:
     """Encrypt `content` in SOPS format, and return the result and its recipients (age public keys): those configured for
     `path`, plus `others`.
 
-    Content that is already encrypted is re-encrypted if the recipients have changed.
+    Content that is already encrypted is re-encrypted if the recipients or the `plain` names have changed. A file of
+    variables that is replaced keeps both.
     """
     file = EncryptedFile(content, str(path)) if is_encrypted(content) else None
-    policy = encryption_policy(invocation, path, environment, file.metadata.recipients if file else ())
+    earlier = file or _replaced_variables(path)
+    policy = encryption_policy(invocation, path, environment, earlier.metadata.recipients if earlier else ())
     recipients = tuple(dict.fromkeys((*policy.recipients, *others)))
+    rules = earlier.metadata.rules if earlier else rules_for_new_file(path, policy)
+    if plain:
+        rules = _with_plain(rules, plain, path)
     if file is None:
-        return encrypt(content, str(path), recipients, sops_timestamp(invocation), policy.rules), recipients
-    if set(recipients) == set(file.metadata.recipients):
-        return content, recipients
-    return file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation)), recipients
+        data = encrypt(content, str(path), recipients, sops_timestamp(invocation), rules)
+    elif set(recipients) == set(file.metadata.recipients) and rules == file.metadata.rules:
+        data = content
+    else:
+        data = file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation), rules)
+    _check_plain(plain, data, path)
+    return data, recipients
+
+
+def rules_for_new_file(path: Path, policy: CreationRule) -> EncryptionRules:
+    """Choose which values of a new file are encrypted: all variables, unless `.sops.yaml` has a rule of its own."""
+    if is_variable_file(str(path)) and policy.rules == _USUAL_RULES:
+        return rules_with_plain(())
+    return policy.rules
+
+
+def _replaced_variables(path: Path) -> EncryptedFile | None:
+    if not path.is_file() or not is_variable_file(str(path)):
+        return None
+    data = read_path(path)
+    return EncryptedFile(data, str(path)) if is_made_for_variables(data) else None
+
+
+def _with_plain(rules: EncryptionRules, plain: Sequence[str], path: Path) -> EncryptionRules:
+    for name in plain:
+        if not (name.isascii() and name.isidentifier()):
+            raise click.BadParameter(f"{name!r} is not the name of a variable", param_hint="--plain")
+    known = plain_names(rules)
+    if known is None and rules != _USUAL_RULES:
+        message = f"cannot keep {plain[0]} plain: a SOPS rule of your own selects the encrypted values of {path}"
+        raise StackdError(
+            "secret.file.unsupported", message, hint=f"change the rule in {FILE}, and encrypt the plain file again"
+        )
+    return rules_with_plain({*(known or ()), *plain})
+
+
+def _check_plain(plain: Sequence[str], data: bytes, path: Path) -> None:
+    names = names_in(data) if is_encrypted_dotenv(data) else set()
+    for name in plain:
+        if name not in names:
+            near = nearest(name, names)
+            hint = f'did you mean "{near}"?' if near else "--plain takes the names in an env file, such as .env"
+            raise StackdError("secret.file.value", f"cannot keep {name} plain: {path} would have no such variable", hint=hint)
 
 
 def print_env_warnings(plaintext: bytes, path: Path) -> None:
     """Print the likely mistakes in an env file that has just been encrypted. Do nothing for other formats."""
-    if path.name.lower().endswith(".env") and not is_encrypted(plaintext):
-        for one in (*env_file_warnings(plaintext, str(path)), *escaped_newline_warnings(plaintext, str(path))):
-            click.echo(f"{one.position}: warning[{one.code}]: {one.message}", err=True)
-            if one.hint:
-                click.echo(f"  hint: {one.hint} (`stackd secret edit {shlex.quote(str(path))}`)", err=True)
+    is_env_file = path.name.lower().endswith(".env")
+    if is_encrypted(plaintext) or not (is_env_file or is_variable_file(str(path))):
+        return
+    if is_variable_file(str(path)) or _is_in_compose_project(path):
+        warnings = compose_warnings(plaintext, str(path))
+    else:
+        warnings = (*env_file_warnings(plaintext, str(path)), *escaped_newline_warnings(plaintext, str(path)))
+    for warning in warnings:
+        click.echo(f"{warning.position}: warning[{warning.code}]: {warning.message}", err=True)
+        if warning.hint:
+            click.echo(f"  hint: {warning.hint} (`stackd secret edit {shlex.quote(str(path))}`)", err=True)
+
+
+def _is_in_compose_project(path: Path) -> bool:
+    """Guess from the files around it that an env file has Compose's syntax. If it hasn't, `plan` and `apply` still warn."""
+    full = Path(os.path.abspath(path))
+    for other in (*full.parent.glob("*.y*ml"), *(folder / SETTINGS_FILE for folder in full.parents)):
+        with suppress(StackdError, OSError):
+            if other.is_file() and _COMPOSE_SETTING.search(read_path(other)):
+                return True
+    return False
 
 
 def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:

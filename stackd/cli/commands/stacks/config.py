@@ -53,7 +53,7 @@ def config(ctx: click.Context, invocation: Invocation, selection: StackSelection
         case "json":
             click.echo(_indented(_document(loaded)))
         case _:
-            click.echo(yaml_text(as_stack_file(_with_dialect(_document(loaded), loaded))), nl=False)
+            click.echo(yaml_text(_with_references(as_stack_file(_with_dialect(_document(loaded), loaded)), loaded)), nl=False)
 
 
 for command in configs.config.commands.values():
@@ -72,6 +72,19 @@ def _check_folder(path: str) -> None:
 
 def _document(loaded: LoadedDocument) -> dict[str, Any]:
     return render(loaded.document, loaded.around.files.directory, loaded.around.environment)
+
+
+def _with_references(value: Any, loaded: LoadedDocument) -> Any:
+    """Write encrypted variables as `${NAME?}`, so that the output never deploys a placeholder as a password."""
+    match value:
+        case dict():
+            return {name: _with_references(item, loaded) for name, item in value.items()}
+        case list():
+            return [_with_references(item, loaded) for item in value]
+        case str():
+            for variable in loaded.environment.encrypted.used_in(value):
+                value = value.replace(f"${variable.placeholder}", f"${{{variable.name}?}}")
+    return value
 
 
 def _with_dialect(shown: dict[str, Any], loaded: LoadedDocument) -> dict[str, Any]:

@@ -6,6 +6,7 @@ From git, relative bind mounts become archives and volumes, and neither ignored 
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -20,13 +21,18 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
+from stackd.spec import dotenv
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
-from stackd.spec.encrypted_variables import UNAVAILABLE
+from stackd.spec.encrypted import is_encrypted
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load import LoadedStack
-from stackd.spec.load_context import COMPOSE_DIALECT
+from stackd.spec.load_context import COMPOSE_DIALECT, FileText
 from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.passwords import passwords_in
+from stackd.spec.problems import Problems
 from stackd.spec.stack import MountType, StackSpec
+from stackd.spec.variables import UNAVAILABLE
 
 if TYPE_CHECKING:
     from stackd.gitops import discovery
@@ -92,12 +98,14 @@ def git_source_problems(
         *(one for one in found.problems if not one.code.startswith("environment.")),  # they depend on enclosing settings
         *(one.problem for one in found.broken),
         *_lost_variables(root, tree, found.files),
+        *(problem for stack in found.stacks for problem in _missing_variables(stack)),
         *_refusals(tree, found.stacks, environment, now),
     )
     warnings = (
         *(one for stack in found.stacks for one in stack.warnings if one.code in _GIT_WARNINGS),
         *(one for stack in found.stacks for one in _host_access(stack)),
         *map(_ignored_file, ignored_files(root, tree, _optional_files(found.stacks))),
+        *_plain_passwords(root, tree, found.stacks),
     )
     seen = {(one.code, one.position, severity) for one in known for severity in (one.severity, "warning")}
     for problem in (relative_to_root(root, one) for one in (*errors, *warnings)):
@@ -137,20 +145,60 @@ def _lost_variables(root: Path, tree: GitTree, files: Sequence[discovery.StackFi
                 UNAVAILABLE,
                 f"${{{name}}} would be empty or its default, because git ignores the .env that sets it",
                 Position(file.path),
-                f"commit the value, or set it here and on each manager: `stackd cluster update --allow-add env:{name}`",
+                f"run `{_encrypt_command(root / file.folder / dotenv.VARIABLES_FILE)}`, and commit the result",
                 severity="error" if needs.stack.dialect == COMPOSE_DIALECT else "warning",
                 subject=name,
             )
 
 
-_GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only")
+def _missing_variables(stack: LoadedStack) -> Iterator[Problem]:
+    """Yield an error for each unset variable of a stack that keeps its variables encrypted in git."""
+    if not stack.spec.variable_files:
+        return
+    path = stack.spec.variable_files[0].path
+    for warning in stack.warnings:
+        if warning.code == "spec.variable.unset":
+            message = f"${{{warning.subject}}} would be empty, because {path} doesn't set it"
+            hint = f"add it with `stackd secret edit {shlex.quote(path)}`, as `{warning.subject}=` if it is meant to be empty"
+            yield replace(warning, code=UNAVAILABLE, message=message, hint=hint, severity="error")
+
+
+def _plain_passwords(root: Path, tree: GitTree, stacks: Sequence[LoadedStack]) -> Iterator[Problem]:
+    """Yield a warning for each of the stacks' env files that would be committed with a readable password."""
+    for path in sorted({_from_root(stack, path) for stack in stacks for path in stack.env_files}):
+        try:
+            lines = tree.files("").read(path).split(b"\n")
+        except StackdError:
+            continue  # git doesn't have it
+        plain = b"\n".join(line for line in lines if not is_encrypted(line) and not line.startswith(b"sops_"))
+        values = dotenv.parse(FileText(plain, path), {}, Problems(), as_compose=True)
+        names = [name for name, value in values.items() if passwords_in(name, value) and not value.startswith(("/", "{{"))]
+        if names:
+            message = f"{path} is not ignored by git, and has what looks like a plain password in {', '.join(names)}"
+            source = root / path.removesuffix(ENCRYPTED_SUFFIX)
+            hint = f"take the file out of git, run `{_encrypt_command(source)}`, and change any password that was pushed"
+            yield Problem("spec.env_file.secret", message, Position(path), hint, severity="warning")
+
+
+def _encrypt_command(path: Path) -> str:
+    return shlex.join(("stackd", "secret", "encrypt", str(path), "--to", f"{path}{ENCRYPTED_SUFFIX}"))
+
+
+_GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only", UNAVAILABLE)
 
 
 def _optional_files(stacks: Sequence[LoadedStack]) -> set[str]:
     """Return the paths of the files that loading `stacks` tried to read, such as `.env`. Loading succeeded, so any of them that
-    is missing is optional.
+    is missing is optional. Those that have an encrypted copy are left out.
     """
-    return {os.path.normpath(os.path.join(os.path.dirname(stack.file), path)) for stack in stacks for path in stack.side_files}
+    paths = {_from_root(stack, path) for stack in stacks for path in stack.side_files}
+    copies = {file.path for stack in stacks for file in stack.spec.variable_files}
+    copies |= {secret.encrypted for stack in stacks for secret in stack.spec.secrets}
+    return {path for path in paths if path + ENCRYPTED_SUFFIX not in copies}
+
+
+def _from_root(stack: LoadedStack, path: str) -> str:
+    return os.path.normpath(os.path.join(os.path.dirname(stack.file), path))
 
 
 def _ignored_file(path: str) -> Problem:

@@ -178,14 +178,15 @@ def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
+    from stackd.cli.commands.takeover.variable_steps import env_files_to_commit, variable_step
     from stackd.gitops.stack_needs import allow_command, objects_to_create, outermost
 
     def shown(path: str) -> str:
         return shlex.quote(str(folder / path))
 
     entries = outermost(entry for one in stacks for entry in one.host_access)
-    variables = sorted({name for one in stacks for name in one.variables})
-    files = sorted({path for one in stacks for path in one.files})
+    variables_title, encryptions = variable_step(folder, stacks)
+    files = sorted({path for one in stacks for path in one.files}.difference(env_files_to_commit(stacks)))
     secret_files = {path for one in stacks for path in one.secret_files}
     git = f"git -C {shlex.quote(str(folder))}"
     steps = {
@@ -198,9 +199,9 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
         "Load Traefik's dynamic configuration. Routes answer 503 while their middlewares are unknown.": (
             ["stackd cluster update --middlewares FILE"] if any(one.file_middlewares() for one in stacks) else []
         ),
-        _SET_VARIABLES: ([allow_command(f"env:{name}" for name in variables)] if variables else []),
+        "Create the cluster's key for encrypted files.": ["stackd secret keygen"] if secret_files or encryptions else [],
+        variables_title: encryptions,
         "Add the files that git doesn't have. Those with secrets are encrypted in place first, so keep a copy for Compose.": [
-            *(["stackd secret keygen"] if secret_files else []),
             *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
             *(f"{git} add --force {shlex.quote(path)}" for path in files),
         ],
@@ -222,10 +223,6 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
     }
     return ((title, commands) for title, commands in steps.items() if commands)
 
-
-_SET_VARIABLES = """\
-Set these variables in each manager's environment, and in this shell for the check below. Then allow them.
-# Those that aren't secret can be committed in a plain .env beside the stack file. An encrypted .env supplies no ${VARIABLE}."""
 
 _COPY_DATA = """\
 To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.builders.variables import decrypted, encrypted
+
 WEB = "services:\n  web:\n    image: %s\n"
 TWO = "services:\n  web: {image: 'shop/web:1'}\n  api: {image: 'shop/api:1'}\n"
 
@@ -246,3 +248,10 @@ def test_new_branch_publishes_no_other_commits_and_its_refusal_is_shown(push):
     hook("origin/hooks/pre-receive", "echo protected >&2; exit 1")
     assert "protected" in push("job", "shop/web:2", "--branch", "deploy-2").err
     assert git("origin", "branch") == "* main"
+
+
+def test_plain_tag_in_an_encrypted_file_is_set_without_a_key(stackd):
+    write({"stack.yaml": WEB % "shop/web:$TAG", ".env": "TAG=dev", ".env.enc": encrypted("TAG=1\nPW=x", "TAG").decode()})
+    assert stackd("image", "set", "shop/web:2", "-f", "shop").code == 0
+    assert decrypted(contents()[".env.enc"], ".env.enc") == b"TAG=2\nPW=x\n"
+    assert contents()[".env"] == b"TAG=dev"

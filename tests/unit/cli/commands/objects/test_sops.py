@@ -227,3 +227,30 @@ def test_file_that_is_moved_to_an_environment_loses_the_clusters_key_for_good(ke
         assert keeper("secret", "encrypt", str(path), *options).code == 0
     assert tuple(EncryptedFile(path.read_bytes(), "db.yaml").metadata.recipients) == (key.recipient,)
     assert "keygen --environment other" in keeper("secret", "encrypt", str(path), "--environment", "other").err
+
+
+def test_encrypted_copy_keeps_only_the_listed_names_plain_and_remembers_them(keeper: CliRunner, tmp_path: Path) -> None:
+    plain = tmp_path / ".env"
+    copy = tmp_path / ".env.enc"
+    text = 'export TAG=1\nTAGS="hunter2"\nPORT=80\n'
+    plain.write_text(text)
+    command = ("secret", "encrypt", str(plain), "--to", str(copy))
+    assert 'did you mean "PORT"' in keeper(*command, "--plain", "PORTT").err
+    assert not copy.exists()
+    said = keeper(*command, "--plain", "TAG", "--for", age.recipient_of(MINE)).err
+    assert "Every source and user that can deploy" in said
+    assert "warning" not in said
+    assert keeper("secret", "encrypt", str(copy), "--plain", "PORT").code == 0
+    assert keeper(*command).code == 0
+    assert opened(copy, MINE) == plain.read_text() == text
+    keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo NEW=hunter3 >> "$1"')
+    assert keeper("secret", "edit", str(copy)).code == 0
+    assert [line for line in copy.read_text().splitlines()[:4] if "ENC[" not in line] == ["export TAG=1", "PORT=80"]
+    assert opened(copy) == f"{text}NEW=hunter3\n"
+
+
+def test_dollar_that_would_shorten_a_password_is_reported_without_the_password(keeper: CliRunner, tmp_path: Path) -> None:
+    (tmp_path / ".env").write_text("PW=my$hunter2\n")
+    said = keeper("secret", "encrypt", str(tmp_path / ".env")).err
+    assert "single quotes" in said
+    assert "hunter2" not in said

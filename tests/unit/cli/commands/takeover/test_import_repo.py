@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
 
 from tests.support.builders.sources import write
+from tests.support.builders.variables import RECIPIENT
 from tests.support.stack_files.repositories import STACK, Layout
 
 pytestmark = pytest.mark.needs("git")
@@ -169,18 +171,44 @@ def test_import_names_each_difference_from_the_checkout_without_values(stackd, t
     assert "hunter2" not in str(report)
 
 
-@pytest.mark.parametrize(
-    "files",
-    [
-        {".gitignore": ".env", "a/.env": "PASS=hunter2", "a/compose.yaml": app(DEFAULTED)},
-        {"a/.env": "PASS=ENC[AES256_GCM,data:x]\nsops_version=3\n", "a/compose.yaml": app(f"env_file: .env, {DEFAULTED}")},
-    ],
-    ids=["ignored", "encrypted"],
-)
-def test_password_that_would_become_its_default_fails_validation(stackd, tmp_path, files):
+def test_password_that_would_become_its_default_fails_validation(stackd, tmp_path):
+    files = {".gitignore": ".env", "a/.env": "PASS=hunter2", "a/compose.yaml": app(DEFAULTED)}
     checkout, report = imported(stackd, tmp_path, files)
     done = stackd("validate", "--git", "-f", str(checkout.path))
     assert (report["stacks"][0]["variables"], done.code, "error[spec.variable.unavailable]" in done.out) == (["PASS"], 1, True)
+
+
+def test_printed_command_supplies_the_variables_and_validate_finds_a_missing_one(stackd, tmp_path):
+    stack = app(f"env_file: .env, ports: ['$PORT:80'], hostname: $NAME, {DEFAULTED}")
+    files = {
+        ".gitignore": ".env",
+        ".sops.yaml": f"creation_rules: [{{age: {RECIPIENT}}}]",
+        "a/.env": "PASS=hunter2\nPORT=8080\nNAME=a\nDB_HOST=db\n",
+        "a/compose.yaml": stack,
+    }
+    checkout, report = imported(stackd, tmp_path, files)
+    assert "env:" not in str(report["commands"])
+    (command,) = (command for command in report["commands"] if " encrypt " in command)
+    assert command.endswith("/a/.env.enc --plain NAME --plain PORT")
+    assert stackd(*shlex.split(command)[1:]).code == 0
+    assert "compose.yaml): ready" in stackd("import", "repo", str(checkout.path)).out
+    assert stackd("validate", "--git", "-f", str(checkout.path)).out == "1 file, no errors\n"
+    assert "PASSWORD: ${PASS?}" in stackd("config", "-f", str(checkout.path / "a")).out.replace('"', "")
+
+    (checkout.path / "a/compose.yaml").write_text(stack.replace("PASS:-changeme", "NEW"))
+    done = stackd("validate", "--git", "-f", str(checkout.path))
+    assert (done.code, "${NEW} would be empty" in done.out) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_reported"),
+    [("DB_PASSWORD=hunter2", True), ("URL=redis://:hunter2@db", True), ("DB_PASSWORD=", False), ("TLS_KEY=/key.pem", False)],
+)
+def test_validate_warns_of_a_plain_password_in_git(stackd, tmp_path, line, is_reported):
+    checkout, _ = imported(stackd, tmp_path, {"a/app.env": line, "a/compose.yaml": app("env_file: app.env")})
+    said = stackd("validate", "--git", "-f", str(checkout.path)).out
+    assert ("warning[spec.env_file.secret]" in said) == is_reported
+    assert "hunter2" not in said
 
 
 def test_commands_cover_fixed_addresses_and_middlewares_from_files(stackd, tmp_path):

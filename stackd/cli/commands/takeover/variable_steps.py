@@ -1,0 +1,56 @@
+"""The commands with which `stackd import repo` tells its user to commit a repository's variables, encrypted."""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from stackd.cli.checkout import dotenv_variables
+from stackd.gitops.plain_variables import structural_variables
+from stackd.gitops.stack_needs import StackNeeds
+from stackd.security.sops.file import is_variable_file
+from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+
+_TITLE = "Commit an encrypted copy of each env file. The plain file stays ignored by git, so Compose keeps working."
+
+
+def env_files_to_commit(stacks: Sequence[StackNeeds]) -> list[str]:
+    """Return the env files that git lacks, and for which an encrypted copy can stand in."""
+    beside = {_variables_file(stack) for stack in stacks if stack.variables}
+    return sorted(beside | {path for stack in stacks for path in stack.env_files if is_variable_file(path + ENCRYPTED_SUFFIX)})
+
+
+def variable_step(folder: Path, stacks: Sequence[StackNeeds]) -> tuple[str, list[str]]:
+    """Return the title and the commands of the step that supplies the stacks' variables."""
+    notes = [_TITLE]
+    commands: list[str] = []
+    for path in env_files_to_commit(stacks):
+        users = [stack for stack in stacks if _variables_file(stack) == path]
+        plain, others = structural_variables(root for stack in users for root in stack.stack.sources.roots())
+        present = dotenv_variables(folder, posixpath.dirname(path)).keys()
+        needed = {name for stack in users for name in stack.variables}
+        if "COMPOSE_PROFILES" in needed:
+            others.add("COMPOSE_PROFILES")
+        if missing := needed - present:
+            notes.append(f"First set {', '.join(sorted(missing))} in {path}.")
+        if undecided := others & (needed | present):
+            names = ", ".join(sorted(undecided))
+            notes.append(
+                f"{path}: the stack uses {names} where no value can be encrypted. Add --plain for each that isn't secret."
+            )
+        commands += _commands(folder, path, sorted(plain & (needed | present)))
+    return "\n# ".join(notes), commands
+
+
+def _commands(folder: Path, path: str, plain: Sequence[str]) -> Iterator[str]:
+    copy = path + ENCRYPTED_SUFFIX
+    options = (word for name in plain for word in ("--plain", name))
+    yield shlex.join(("stackd", "secret", "encrypt", str(folder / path), "--to", str(folder / copy), *options))
+    yield shlex.join(("git", "-C", str(folder), "add", "--force", copy))
+
+
+def _variables_file(stack: StackNeeds) -> str:
+    return posixpath.join(posixpath.dirname(stack.file), VARIABLES_FILE)
