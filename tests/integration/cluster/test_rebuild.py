@@ -98,6 +98,14 @@ class Site:
         (self.home / "credentials").write_text("RESTIC_PASSWORD=swordfish\n")
         self.run("backup", "target", "add", "nas", self.home / "nas", "--credentials", self.home / "credentials")
 
+    def log_in(self):
+        user, password = docker_registry.USER.split(":")
+        login = RegistryLogin(
+            registry=self.registry, user=user, password=password, authority=(self.home / "ca.crt").read_text()
+        )
+        with self.cluster[0].client() as client:
+            client.call(LOG_IN, LoginRequest(login=login))
+
     def run_printed(self, output, start):
         """Run the first command in `output` that begins with the words `start`."""
         return self.run(*shlex.split(re.search(f"`stackd ({start}.*?)`", output)[1]))
@@ -153,10 +161,7 @@ def open_shop(site):
     """Set the shop up by hand, with the database on the last host, and take five orders."""
     first, last = site.cluster[0], site.cluster[-1]
     site.add_target()
-    user, password = docker_registry.USER.split(":")
-    login = RegistryLogin(registry=site.registry, user=user, password=password, authority=(site.home / "ca.crt").read_text())
-    with first.client() as client:
-        client.call(LOG_IN, LoginRequest(login=login))
+    site.log_in()
     site.run("node", "update", "--entry", "on", first.name)
     site.run("node", "update", "--label-add", "disk=ssd", last.name)
     site.run("secret", "keygen")

@@ -12,7 +12,10 @@ from __future__ import annotations
 
 import functools
 import shutil
+import subprocess
+import sys
 import tarfile
+import tempfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path, PurePath
 from typing import Any
@@ -204,6 +207,23 @@ def gunicorn_image(name: str = "app:1", *extra: bytes) -> bytes:
         WorkingDir="/app",
         ExposedPorts={"8000/tcp": {}},
     )
+
+
+def documents_image(example: Path, name: str = "documents:1", *extra: bytes) -> bytes:
+    """Return the application of examples/stacks/documents, with its requirements from PyPI."""
+    with tempfile.TemporaryDirectory() as folder:
+        pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
+        subprocess.run([*pip, "install", "--target", folder, "-r", example / "requirements.txt"], check=True)
+        shutil.copytree(example / "documents", Path(folder, "documents"))
+        files = [file for file in sorted(Path(folder).rglob("*")) if file.is_file() and file.suffix != ".po"]
+        code = layer(
+            *(
+                entry(f"app/{file.relative_to(folder)}", file.read_bytes(), mode=0o644, mtime=int(file.stat().st_mtime))
+                for file in files
+            )
+        )
+    libraries = [file for stem in ("pthread", "dl", "resolv") for file in Path("/lib").glob(f"*/lib{stem}.so.*")]  # for wheels
+    return gunicorn_image(name, code, _layer(libraries, {}, {"/app/media": "www-data"}), *extra)
 
 
 def gitea_image(name: str = "gitea:1", *extra: bytes) -> bytes:
