@@ -15,6 +15,7 @@ from stackd.spec import dotenv
 from stackd.spec.encrypted import is_encrypted
 from stackd.spec.encrypted_variables import (
     ENCRYPTED_SUFFIX,
+    PLAIN_NAMES_PREFIX,
     EncryptedVariables,
     is_encrypted_dotenv,
     is_made_for_variables,
@@ -65,7 +66,9 @@ class VariableFiles:
             return None
         if not is_encrypted_dotenv(text.text):
             message = f"{text.file} supplies no variables, because it isn't in the dotenv format of SOPS"
-            self.problems.warning(UNAVAILABLE, message, Position(text.file), _FORMAT_HINT)
+            may_be_older = self.skips_encrypted and PLAIN_NAMES_PREFIX.encode() not in text.text
+            report = self.problems.warning if may_be_older else self.problems.error
+            report(UNAVAILABLE, message, Position(text.file), _FORMAT_HINT)
             return None
         is_whole = b"\nsops_version=" in text.text  # a truncated file must fail, and not be taken for an older one
         if self.skips_encrypted and is_whole and not is_made_for_variables(text.text):

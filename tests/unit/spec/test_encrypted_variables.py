@@ -131,3 +131,10 @@ def test_file_that_cannot_give_the_value_fails_without_quoting_it(data, message)
 
 def test_name_without_a_value_is_no_plain_secret():
     assert load(service_file("environment: [POSTGRES_PASSWORD]")).warnings == ()
+
+
+def test_unreadable_copy_is_an_error_unless_an_older_release_may_have_ignored_it():
+    quoted = encrypted("PW=own").replace(b"=ENC", b'="ENC')
+    assert problem_of(service_file(), files={".env.enc": quoted}).code == "spec.variable.unavailable"
+    assert problem_of(service_file(rest=NEW), files={".env.enc": b""}).code == "spec.variable.unavailable"
+    assert from_source(service_file(), {".env.enc": b"Salted__"}) == ((), ["spec.variable.unavailable"])
