@@ -26,7 +26,7 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
     file: str = ""
     line: int = 0
     entries: tuple[str, ...] = ()
-    """What happened to each entry of a list or map, as in "SMTP_HOST removed"."""
+    """The change of each entry of a list or map, as in "SMTP_HOST removed"."""
 
 
 class EvidenceView(View, frozen=True, kw_only=True):

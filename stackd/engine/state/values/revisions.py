@@ -43,7 +43,7 @@ class Change(Record):
     file: str = ""
     line: int = 0
     entries: Annotated[tuple[str, ...], since(9)] = ()
-    """What happened to each entry of a list or map, as in "SMTP_HOST removed"."""
+    """The change of each entry of a list or map, as in "SMTP_HOST removed"."""
 
 
 class FailureEvidence(Record):
