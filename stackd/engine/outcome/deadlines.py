@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
 from stackd.engine.orchestrate.served_ports import is_unreachable, may_await_secondary_port
+from stackd.engine.outcome.absent_data import awaits_data_nodes, services_whose_data_returns
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.group_turns import find_group_wait
@@ -91,7 +92,8 @@ def _fail_update(draft: Draft, service: Service, rollout: Rollout, detail: str) 
         return
     draft.event("rollout.stalled", service.name, cause := f"no task was replaced for {detail}", stack=service.stack)
     action = update_config_of(service, rollout).failure_action
-    if action is not FailureAction.CONTINUE and not has_data_error(draft, service):
+    lacks_data = has_data_error(draft, service) or awaits_data_nodes(draft, service)
+    if action is not FailureAction.CONTINUE and not lacks_data:
         act_on_failure(draft, service, rollout, action, cause)
     elif (outcome := draft.outcomes.get(service.id)) is not None and not outcome.deadline.is_missed:
         draft.put(replace(outcome, cause=describe_missed_deadline(draft, service), deadline=Deadline(is_missed=True)))
@@ -196,9 +198,13 @@ def extend_deadlines(draft: Draft) -> None:
     """Restart the deadlines of the services whose tasks are just losing their node, which says nothing about their release.
 
     This happens once between two signs of progress. Otherwise a node that keeps failing would keep a bad release from ending.
+    An update that has waited for the node with its data also gets its full time when that node returns.
     """
     if draft.level < OUTCOMES_LEVEL:
         return
+    for service in services_whose_data_returns(draft):
+        if (rollout := active_rollout(draft, service)) is not None:
+            draft.put(replace(rollout, progress_at=draft.now))
     nodes = [node for node in map(NodeId, draft.changed(Node) | draft.changed(NodeStatus)) if begins_eviction(draft, node)]
     statuses = ((task, draft.former(TaskStatus, task.id)) for node in nodes for task in draft.tasks_of_node(node))
     tasks = (task for task, before in statuses if before and not is_terminal(before.state))  # a removal has orphaned them since

@@ -13,7 +13,10 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RolloutState
 from stackd.spec.stack import (
+    ContainerSpec,
     FailureAction,
+    Mount,
+    MountType,
     Placement,
     Port,
     PublishMode,
@@ -65,6 +68,23 @@ def test_stalled_update_pauses_at_the_progress_deadline_with_the_reason() -> Non
     )
     assert cluster.images() == ["v1", "v1"]
     assert "rollout.stalled" in cluster.event_kinds()
+
+
+@pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
+@pytest.mark.parametrize("away_seconds", [29, 45, 59])
+def test_an_update_goes_on_when_the_node_with_its_data_returns(action: FailureAction, away_seconds: int) -> None:
+    cluster = ToyCluster()
+    wanted = settings(1, update=config(failure_action=action))
+    mounts = (Mount(type=MountType.VOLUME, source="data", target="/data"),)
+    cluster.run(TaskSpec(container=ContainerSpec(image="v1", mounts=mounts)), wanted)
+    cluster.settle()
+    cluster.crash(1)
+    cluster.run(TaskSpec(container=ContainerSpec(image="v2", mounts=mounts)), wanted)
+    cluster.rounds(away_seconds, after_ns=SECOND)
+    cluster.join(1)
+    cluster.rounds(20, after_ns=SECOND)
+    assert rollout(cluster).state is RolloutState.COMPLETED
+    assert cluster.images() == ["v2"]
 
 
 def test_stalled_update_names_the_task_that_did_not_start() -> None:
