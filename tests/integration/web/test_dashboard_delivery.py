@@ -222,3 +222,14 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
             browser.wait_for("a long line")
             check("dialog")
     assert found == []
+
+
+def test_deployment_has_a_line_for_each_changed_variable(browser):
+    cluster = a_cluster(1)
+    for commit, env in ((TOOLS, ("MODE=live", "SMTP_HOST=mail")), (NEW, ("CDN=a", "MODE=sandbox"))):
+        spec = TaskSpec(container=ContainerSpec(image="app:1", env=env))
+        deploy(cluster, "production", commit, {"blog": [("web", spec, settings())]})
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Stacks")
+        browser.visit(f"deployment/production/{NEW}", "SMTP_HOST")
+        assert browser.run("document.querySelector('.entries').innerText") == "CDN added\nMODE changed\nSMTP_HOST removed"
