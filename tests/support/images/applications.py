@@ -212,18 +212,21 @@ def gunicorn_image(name: str = "app:1", *extra: bytes) -> bytes:
 def documents_image(example: Path, name: str = "documents:1", *extra: bytes) -> bytes:
     """Return the application of examples/stacks/documents, with its requirements from PyPI."""
     with tempfile.TemporaryDirectory() as folder:
+        packages = Path(folder, "usr/local/lib", Path("/usr/bin/python3").resolve().name, "dist-packages")
         pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, "install", "--target", folder, "-r", example / "requirements.txt"], check=True)
-        shutil.copytree(example / "documents", Path(folder, "documents"))
+        subprocess.run([*pip, "install", "--target", packages, "-r", example / "requirements.txt"], check=True)
+        shutil.copytree(example / "documents", Path(folder, "app/documents"))
         files = [file for file in sorted(Path(folder).rglob("*")) if file.is_file() and file.suffix != ".po"]
         code = layer(
             *(
-                entry(f"app/{file.relative_to(folder)}", file.read_bytes(), mode=0o644, mtime=int(file.stat().st_mtime))
+                entry(str(file.relative_to(folder)), file.read_bytes(), mode=0o644, mtime=int(file.stat().st_mtime))
                 for file in files
             )
         )
     libraries = [file for stem in ("pthread", "dl", "resolv") for file in Path("/lib").glob(f"*/lib{stem}.so.*")]  # for wheels
-    return gunicorn_image(name, code, _layer(libraries, {}, {"/app/media": "www-data"}), *extra)
+    return gunicorn_image(
+        name, code, _layer([*libraries, Path("/usr/share/zoneinfo/UTC")], {}, {"/app/media": "www-data"}), *extra
+    )
 
 
 def gitea_image(name: str = "gitea:1", *extra: bytes) -> bytes:
