@@ -178,6 +178,8 @@ class Launcher:
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR) or "/" in program:
                     found = error
+        if program in self._plan.secret_programs:
+            program = "(an encrypted variable)"
         if found is None:
             raise ExecFailed(f'exec: "{program}": executable file not found in $PATH', NOT_FOUND)
         code = NOT_FOUND if found.errno == errno.ENOENT else NOT_EXECUTABLE

@@ -148,6 +148,8 @@ class MonitorPlan:
     is_process_1: bool = False
     init_path: str = ""
     attached: bool = False
+    secret_programs: tuple[str, ...] = ()
+    """The names of programs that contain an encrypted variable. Errors are written to disk, so they must not quote them."""
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

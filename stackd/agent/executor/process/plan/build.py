@@ -103,8 +103,11 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
     on_host = allocation.isolated and allocation.lower == HOST_ROOT
     emptied, shown, host_files = _host_view(context, env) if on_host else ((), (), ())
     init = _init_program() if container.init and allocation.layers else None
+    argv = (*(container.entrypoint or ()), *(container.command or ()))
+    probe = check.argv if check else ()
     return MonitorPlan(
-        argv=(*(container.entrypoint or ()), *(container.command or ())),
+        argv=argv,
+        secret_programs=tuple(program for program in (*argv[:1], *probe[:1]) if _has_secret(context, program)),
         env=env,
         working_dir=container.working_dir or _default_directory(allocation),
         isolated=allocation.isolated,
@@ -120,7 +123,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         files=(*configs, *secrets, *([init] if init else [])),
         mounts=(*_hosts_mount(container, allocation), *mounts),
         ports=_ports(spec, allocation),
-        probe=check.argv if check else (),
+        probe=probe,
         outer_groups=allocation.outer_groups,
         limit_groups=allocation.limit_groups,
         device_groups=allocation.device_groups,
@@ -280,6 +283,11 @@ def _log_size(log: LogDriver | None) -> tuple[int, int]:
             "invalid log options: max-size must be a size such as 10m, and max-file must be at least 1",
         )
     return int(size[1]) * _UNITS[size[2].lower()], int(files)
+
+
+def _has_secret(context: TaskContext, text: str) -> bool:
+    values = (context.files.get(ref.digest) for ref in context.variables)
+    return any(value in text.encode(errors="surrogateescape") for value in values if value)
 
 
 def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) -> FilePlan:
