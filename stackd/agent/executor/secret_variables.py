@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from stackd.agent.executor.shell_scripts import fill_script, script_index
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.masking import Mask
-from stackd.spec.placeholders import PLACEHOLDER, fill
+from stackd.spec.placeholders import fill
 from stackd.spec.stack import ContainerSpec
-
-_SHELL_TOKEN = re.compile(rf"""{PLACEHOLDER.pattern}|\$\(|[\\"'()]""", re.ASCII)
 
 
 def with_secret_variables(container: ContainerSpec, files: Mapping[BlobDigest, bytes]) -> ContainerSpec:
@@ -47,59 +44,29 @@ def _values(container: ContainerSpec, files: Mapping[BlobDigest, bytes]) -> dict
 
 
 def _filled(container: ContainerSpec, values: Mapping[str, str]) -> ContainerSpec:
-    def fill_all(texts: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(fill(text, lambda found: values.get(found[0])) for text in texts)
-
     check = container.healthcheck
-    if check is not None and check.test[:1] == ("CMD-SHELL",):
-        check = replace(check, test=tuple(_fill_shell_line(line, values) for line in check.test))
-    elif check is not None:
-        check = replace(check, test=fill_all(check.test))
+    if check is not None:
+        script = 1 if check.test[:1] == ("CMD-SHELL",) else script_index(check.test)
+        check = replace(check, test=_fill_all(check.test, values, script))
+    entrypoint = container.entrypoint or ()
+    argv = (*entrypoint, *(container.command or ()))
+    argv = _fill_all(argv, values, script_index(argv))
     return replace(
         container,
-        env=fill_all(container.env),
-        entrypoint=container.entrypoint and fill_all(container.entrypoint),
-        command=container.command and fill_all(container.command),
+        env=_fill_all(container.env, values),
+        entrypoint=container.entrypoint and argv[: len(entrypoint)],
+        command=container.command and argv[len(entrypoint) :],
         healthcheck=check,
         secrets=tuple(ref for ref in container.secrets if not ref.variable),
     )
 
 
-def _fill_shell_line(line: str, values: Mapping[str, str]) -> str:
-    """Fill in a shell's command line so that the shell neither expands nor splits a value."""
-    quotes = _open_quotes(line)
-
-    def quoted(found: re.Match[str]) -> str | None:
-        if found[0] not in values:
-            return None
-        quote = quotes[found.start()]
-        return f"{quote}{shlex.quote(values[found[0]])}{quote}"
-
-    return fill(line, quoted)
-
-
-def _open_quotes(line: str) -> dict[int, str]:
-    """Return the quote that is open at each placeholder of a command line, or "", by the placeholder's offset."""
-    found = {}
-    quotes = [""]  # one for each level of `$(...)`
-    escaped = -1
-    for token in _SHELL_TOKEN.finditer(line):
-        text = token[0]
-        quote = quotes[-1]
-        if token["name"]:
-            found[token.start()] = quote
-        elif token.start() == escaped:
-            continue
-        elif text == quote:
-            quotes[-1] = ""
-        elif quote == "'":
-            continue
-        elif text == "\\":
-            escaped = token.end()
-        elif text == "$(" or (text == "(" and not quote):
-            quotes.append("")
-        elif text == ")" and not quote and len(quotes) > 1:
-            quotes.pop()
-        elif text in ("'", '"') and not quote:
-            quotes[-1] = text
-    return found
+def _fill_all(texts: tuple[str, ...], values: Mapping[str, str], script: int | None = None) -> tuple[str, ...]:
+    """Fill in texts, of which the one at the index `script` is run by a shell. A value that is the whole script is code."""
+    filled = []
+    for index, text in enumerate(texts):
+        if index == script and text not in values:
+            filled.append(fill_script(text, values))
+        else:
+            filled.append(fill(text, lambda found: values.get(found[0])))
+    return tuple(filled)

@@ -52,6 +52,23 @@ def test_shell_of_a_health_check_gets_the_value_as_one_word(word):
     assert subprocess.check_output(["sh", "-c", line], text=True) == f"{AWKWARD}/"
 
 
+@pytest.mark.parametrize("shell", ["sh -ec", "env /bin/bash -o pipefail -c"])
+@pytest.mark.parametrize(
+    "script",
+    [
+        "# it's $PW\nprintf '%s\\n' $PW",
+        ": '\\'; x=`printf %s \"$PW\"`; printf '%s\\n' \"$$x\"",
+        "cat <<END\n$PW\nEND",
+        "cat <<'END'\n$PW\nEND",
+        ": <<END\nit's\nEND\nprintf '%s\\n' $PW",
+        "printf '%s\\n' \"$$1\"",
+    ],
+)
+def test_script_of_a_shell_gets_the_value_as_text(shell, script):
+    found = container(f"entrypoint: {shell}\ncommand: {json.dumps([script, 'name', '$PW'])}")
+    assert subprocess.check_output([*found.entrypoint, *found.command], text=True) == f"{AWKWARD}\n"
+
+
 @pytest.mark.parametrize(
     ("settings", "rest"),
     [
