@@ -93,11 +93,11 @@ test-lowest:     ## run the unit tests and one deployment with the oldest allowe
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 
-# SAMPLE=1 leaves out most tests and the engine, which comes from Debian unstable and may change any day.
+# SAMPLE=1 leaves out most tests, HAProxy, and the engine, which comes from Debian unstable and may change any day.
 CURRENT := build/current
 CURRENT_PYTHON := 3.14
 CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
-  tests/integration/docker tests/integration/takeover tests/integration/node/test_encrypted_secrets.py \
+  tests/integration/docker tests/integration/takeover tests/integration/ingress tests/integration/node/test_encrypted_secrets.py \
   tests/integration/node/test_host_shutdown.py tests/integration/cluster/test_volume_backups.py $(DEPLOY)
 CURRENT_SAMPLE := tests/unit/util tests/integration/security tests/integration/backup/test_restic.py $(DEPLOY)
 
@@ -112,8 +112,11 @@ $(CURRENT)/.installed: pyproject.toml packaging/requirements-dev.txt
 $(CURRENT)/engine/bin/dockerd:
 	tests/current-engine.sh $(CURRENT)/engine
 
-test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd)  ## test with current Python, Docker, SOPS and restic (TESTS=PATHS); needs root and micromamba
-	PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$$PATH" STACKD_CONTAINERD_STORE=1 \
+$(CURRENT)/haproxy/bin/haproxy:
+	tests/current-haproxy.sh $(CURRENT)/haproxy
+
+test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd $(CURRENT)/haproxy/bin/haproxy)  ## test with current Python, Docker, HAProxy, SOPS and restic (TESTS=PATHS); needs root and micromamba
+	PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$(abspath $(CURRENT))/haproxy/bin:$$PATH" STACKD_CONTAINERD_STORE=1 \
 	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
 	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
 
