@@ -3,11 +3,13 @@
 The file never changes while HAProxy runs. Routes and their rules are map entries (`haproxy_tables`), tasks are servers in
 preallocated backends, and certificates are loaded over the runtime socket. `rules.lua` applies the rules.
 
-Requests without a task go to the frontend `wait`, over a Unix socket, and `waiting.lua` keeps them there.
+Requests without a task go to the frontend `wait`, over a Unix socket, and `waiting.lua` keeps them there. Requests that must
+not run twice get a connection of their own or, before HAProxy 3.0, pass through the frontend `hop` (docs/design/019).
 """
 
 from __future__ import annotations
 
+import enum
 import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -29,8 +31,16 @@ HTTP route uses one, and each costs 15 KB.
 COMPRESSING_BACKENDS = 150
 """Number of further backends that compress responses. A filter on all backends would slow every request down."""
 
+HTTP2_BACKENDS = 100
+"""Number of further backends for HTTP/2 tasks. They cancel an abandoned gRPC call, also behind an internal frontend."""
+
 MAX_CONNECTIONS = 8_000
-"""Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
+"""Maximum number of concurrent client connections."""
+
+_INTERNAL_CONNECTIONS = MAX_CONNECTIONS
+"""Room for the proxy's connections to itself, which idle clients can't use up. If the host allows too few file descriptors for
+all of them, HAProxy starts with those that it gets.
+"""
 
 RETRIES = 3
 """Maximum number of further attempts for a request whose task can't be reached, or closes the connection without an answer."""
@@ -75,6 +85,11 @@ task has crashed. Both lead to WAITING_ADDRESS, which always belongs to the newe
 _WAITING_SOCKET = "wait.sock"
 WAITING_ADDRESS = f"unix@/{_WAITING_SOCKET}"
 
+_TICKET = "%[var(txn.route),field(5,|),concat(|,txn.start),concat(|,txn.timeout)]|{instance}|%rt|%[var(txn.route),field(1,|)]"
+"""What a request takes to an internal frontend: TARGET|START|TIMEOUT|INSTANCE|NUMBER|BACKEND. No two requests have the same,
+so none reuses another's internal connection. The proxy of stackd 1.2 passes on only the first three fields.
+"""
+
 _WITH_TICKET = "send-proxy-v2 proxy-v2-options unique-id"
 
 COUNTERS = "counters"
@@ -99,6 +114,9 @@ A request is lost if the task closes the connection just as it is sent, and a PO
 connections to a dynamic server unless both options are set.
 """
 
+_OWN_CONNECTION = "pool-conn-name var(txn.own_connection)"
+"""Server option of HAProxy 3.0 that keeps a request with this variable off the connections that others have used."""
+
 _PROTOCOLS = {"h": " proto h2", "s": " ssl verify none"}
 
 _COMPRESSED_TYPES = (
@@ -110,15 +128,25 @@ _COMPRESSED_TYPES = (
 _LOG_FORMAT = (
     '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client),json(utf8s)]",'
     '"method":"%[capture.req.method,json(utf8s)]","host":"%[var(txn.host),json(utf8s)]",'
-    '"path":"%[var(txn.path),json(utf8s)]","status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%[srv_name,field(1,.)]",'
-    '"termination":"%ts"}'
+    '"path":"%[var(txn.path),json(utf8s)]","status":%ST,"bytes":%B,"milliseconds":%Ta,'
+    '"task":"%[srv_name,regsub(^hop$,),concat(,txn.task),field(1,.)]","termination":"%ts"}'
 )
+
+_USE_ROUTE = """\
+  use_backend %[{canaries}] if {{ req.hdr({header}) -m str 1 }} {{ {canaries} -m found }}
+  use_backend %[var(txn.route),field(1,|)]"""
+
+_ONLY_GRPC_STATUS = "{ res.hdr(grpc-status) -m found } { res.hdr(content-type) -m reg ^application/grpc([+;]|$) }"
+"""Condition for a gRPC response that is only a status. It crosses internal connections as a 204, because HTTP/1 would otherwise
+give it an empty body, after which clients ignore the status.
+"""
 
 _TEMPLATE = """\
 global
   stats socket {folder}/{socket} mode 600 level admin
   description {mark}
-  maxconn {connections}
+  maxconn {all_connections}
+  no strict-limits
   uid {nobody}
   gid {nobody}
   chroot {folder}/{room}
@@ -156,6 +184,7 @@ frontend entry from common
 frontend entry from abandonable
 .endif
 {binds}
+  maxconn {connections}
   option idle-close-on-response
   log fd@{log} len 8192 format raw local0 crit
   log-format '{log_format}'
@@ -163,13 +192,16 @@ frontend entry from abandonable
   acl trusted var(txn.client) -m found
   acl secure var(txn.scheme) -m str https
   acl has_route var(txn.route) -m found
+  acl safe method {safe_methods}
+  acl waits var(txn.route) -m beg {waiting}|
 
   http-request set-var(txn.start) date(0,ms)
   http-request set-var(txn.host) req.fhdr(host),host_only,lower,rtrim(.)
   http-request set-var(txn.path) path
   http-request set-var(txn.state) str({ready}),map_str({folder}/{secure})
   http-request set-log-level silent
-  http-request disable-l7-retry if !{{ method GET HEAD OPTIONS }}
+  http-request disable-l7-retry if !safe
+  http-request set-var-fmt(txn.own_connection) %rt if !safe
   http-request return status 200 content-type text/plain lf-string %[path,field(4,/),map_str({folder}/{answers})] \
 if {{ path_beg /.well-known/acme-challenge/ }} {{ path,field(4,/),map_str({folder}/{answers}) -m found }}
   http-request return status 503 content-type text/plain string "This node is starting.\\n" hdr Retry-After 1 \
@@ -210,14 +242,15 @@ if {{ var(txn.route) -m beg -- -|| }}
   http-request track-sc0 var(txn.route),field(2,|) table {counters}
   http-request allow if !has_rules !{{ var(txn.normalized) -m found }}
 lua: http-request lua.request
-  http-request set-var(txn.recheck) bool(1) if !{{ var(txn.passed) -m found }} {{ var(txn.has_asked) -m found }} \
-!{{ var(txn.route) -m beg {waiting}| }}
+  http-request set-var(txn.recheck) bool(1) if !{{ var(txn.passed) -m found }} {{ var(txn.has_asked) -m found }} !waits
   http-request deny deny_status 503 if !{{ var(txn.passed) -m found }} !{{ var(txn.recheck) -m found }}
   use_backend recheck if {{ var(txn.recheck) -m found }}
-  use_backend %[var(txn.route),field(1,|),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
-{{ var(txn.route),field(1,|),map_str({folder}/{canary_map}) -m found }}
-  use_backend %[var(txn.route),field(1,|)]
+.if !version_atleast(3.0)
+  use_backend to_hop if !safe !waits
+.endif
+{use_route}
 
+  http-response set-status 200 if {{ status 204 }} {only_grpc_status}
 lua: http-response lua.response if {{ var(txn.edits) -m found }}
 {counting}
 
@@ -247,20 +280,41 @@ lua: http-request lua.request
 backend {waiting} from abandonable
   retry-on conn-failure
   timeout server 24d
-  stick-table type string len 48 size 20k expire 1m store conn_cur
+  stick-table type string len 128 size 20k expire 1m store conn_cur
   http-request track-sc1 unique-id
   server {waiting} {waiting_address} {with_ticket}
 
 frontend wait from abandonable
   bind unix@{folder}/{room}/{waiting_socket} uid {nobody} mode 600 accept-proxy
   http-after-response set-header Connection close if !{{ status 101 }}
+  http-response set-status 204 if {{ status 200 }} {only_grpc_status}
   unique-id-format %[fc_pp_unique_id]
-  http-request disable-l7-retry if !{{ method GET HEAD OPTIONS }}
+  http-request disable-l7-retry if !{{ method {safe_methods} }}
+  http-request set-var(txn.now) date(0,ms)
 lua: http-request lua.wait {waiting_limits}
   http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
-  use_backend %[var(txn.route),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
-{{ var(txn.route),map_str({folder}/{canary_map}) -m found }}
-  use_backend %[var(txn.route)]
+{use_route}
+
+backend to_hop from common
+  retry-on conn-failure
+  timeout server 24d
+  http-response set-var(txn.task) res.hdr(x-stackd-task)
+  http-response del-header x-stackd-task
+  server hop unix@/hop.sock {with_ticket} pool-max-conn 0
+
+# The socket belongs to the newest process, whose backends may have other names than those of the ticket's process.
+frontend hop from common
+  bind unix@{folder}/{room}/hop.sock uid {nobody} mode 600 accept-proxy
+  unique-id-format %[fc_pp_unique_id]
+  timeout client 24d
+  acl same_process fc_pp_unique_id,field(4,|) -m str {instance}
+  http-request disable-l7-retry
+  http-request set-var(txn.timeout) fc_pp_unique_id,field(3,|) if {{ fc_pp_unique_id,field(3,|) -m len gt 0 }}
+  http-request set-var(txn.route) fc_pp_unique_id,field(6,|) if same_process
+  http-request set-var(txn.route) fc_pp_unique_id,field(1,|),map_str({folder}/{target_map}),field(1,|) if !same_process
+  http-response set-status 204 if {{ status 200 }} {only_grpc_status}
+  http-after-response set-header x-stackd-task %[srv_name]
+{use_route}
 
 backend {counters} from common
   stick-table type string len 20 size 100k expire 1d store gpc({counter_count})
@@ -277,6 +331,7 @@ _TLS_ALPN_TEMPLATE = """
 frontend first from common
   mode tcp
 {binds}
+  maxconn {connections}
   tcp-request inspect-delay 5s
   tcp-request content accept if {{ req.ssl_hello_type 1 }}
   use_backend proofs if {{ req.ssl_alpn {word} }}
@@ -300,7 +355,7 @@ frontend proof from common
 challenge certificates.
 
 Both abstract sockets are in the proxy's own network namespace. An ACME server disconnects after the handshake. Each HTTPS
-client takes an extra hop and counts twice against MAX_CONNECTIONS, so this frontend exists only if tls-alpn-01 is in use.
+client takes an extra hop, so this frontend exists only if tls-alpn-01 is in use.
 """
 
 
@@ -321,34 +376,54 @@ class Descriptors(NamedTuple):
     access_log: int
 
 
-def backend_names(*, compress: bool) -> Iterator[str]:
-    """Yield the names of the preallocated backends, either those that compress responses or the others."""
-    return (f"{'z' if compress else 'b'}{number}" for number in range(COMPRESSING_BACKENDS if compress else BACKENDS))
+class BackendKind(enum.StrEnum):
+    """A kind of preallocated backend, and the first letter of its name."""
+
+    PLAIN = "b"
+    COMPRESSING = "z"
+    HTTP2 = "h"
 
 
-def server_options(name: str) -> str:
+def backend_names(kind: BackendKind) -> Iterator[str]:
+    """Yield the names of the preallocated backends of one kind."""
+    counts = {BackendKind.PLAIN: BACKENDS, BackendKind.COMPRESSING: COMPRESSING_BACKENDS, BackendKind.HTTP2: HTTP2_BACKENDS}
+    return (f"{kind}{number}" for number in range(counts[kind]))
+
+
+def server_options(name: str, version: tuple[int, ...]) -> str:
     """Return the options of the HAProxy backend server `name`. The last letter of the name encodes the protocol that the task
     speaks.
     """
     if name == WAITING:
         return f"backup {_WITH_TICKET}"
-    return f"{_CHECKS} {_POOL}{_PROTOCOLS.get(name[-1], '')}"
+    pool = f"{_POOL} {_OWN_CONNECTION}" if version >= (3, 0) else _POOL
+    return f"{_CHECKS} {pool}{_PROTOCOLS.get(name[-1], '')}"
 
 
 def render_config(
-    folder: str, options: ProxyOptions, descriptors: Descriptors, servers: Mapping[str, Mapping[str, str]], instance: str = ""
+    folder: str,
+    options: ProxyOptions,
+    descriptors: Descriptors,
+    servers: Mapping[str, Mapping[str, str]],
+    instance: str = "",
+    version: tuple[int, ...] = (),
 ) -> str:
     """Return the contents of haproxy.cfg for an ingress proxy whose files are in `folder`.
 
     `servers` are the initial servers of each backend. `instance` keeps the internal sockets apart from those of a process that
-    is being replaced.
+    is being replaced. `version` is HAProxy's.
     """
     outside = [f"  bind fd@{number}" for number in descriptors.secure]
     inside = [f"  bind abns@names-{instance} accept-proxy"] if options.by_tls else outside
     binds = [f"  bind fd@{number}" for number in descriptors.plain]
     binds += [f"{bind} ssl crt-list {folder}/{CERTIFICATES} strict-sni alpn h2,http/1.1" for bind in inside]
     first = _TLS_ALPN_TEMPLATE.format(
-        binds="\n".join(outside), folder=folder, proofs=CHALLENGE_CERTIFICATES, word=ACME_TLS_PROTOCOL, instance=instance
+        binds="\n".join(outside),
+        connections=MAX_CONNECTIONS,
+        folder=folder,
+        proofs=CHALLENGE_CERTIFICATES,
+        word=ACME_TLS_PROTOCOL,
+        instance=instance,
     )
     template = re.sub(r"(?m)^lua:(.*\n)", r" \1" if options.has_lua else "", _TEMPLATE)
     return template.format(
@@ -359,12 +434,16 @@ def render_config(
         waiting_socket=_WAITING_SOCKET,
         waiting_address=WAITING_ADDRESS,
         waiting_limits=f"{WAIT_SECONDS} {WAITING_PER_ROUTE} {WAITING_IN_ALL}",
-        ticket="%[var(txn.route),field(5,|),concat(|,txn.start),concat(|,txn.timeout)]",
+        ticket=_TICKET.format(instance=instance),
+        safe_methods="GET HEAD OPTIONS",
+        only_grpc_status=_ONLY_GRPC_STATUS,
+        use_route=_USE_ROUTE.format(canaries=f"var(txn.route),field(1,|),map_str({folder}/{CANARY_MAP})", header=CANARY_HEADER),
         with_ticket=_WITH_TICKET,
         target_map=TARGET_MAP,
         mark=config_description(options) if folder else "",
         port="" if options.ports[1] == 443 else f":{options.ports[1]}",
         connections=MAX_CONNECTIONS,
+        all_connections=MAX_CONNECTIONS + _INTERNAL_CONNECTIONS,
         buffer=options.header_limit + REWRITE_BYTES,
         rewrite=REWRITE_BYTES,
         window=HTTP2_WINDOW_BYTES,
@@ -381,14 +460,12 @@ def render_config(
         answers=CHALLENGE_MAP,
         trusted=TRUSTED_MAP,
         backend_map=BACKEND_MAP,
-        canary_map=CANARY_MAP,
-        canary_header=CANARY_HEADER,
         rule_map=RULE_MAP,
         guard_map=GUARD_MAP,
         counters=COUNTERS,
         counter_count=len(STATUS_CLASSES) + len(LATENCY_BOUNDS_MS),
         counting="\n".join(_counting_rules()),
-        backends="".join(_backends(servers)),
+        backends="".join(_backends(servers, version)),
         first=first if options.by_tls else "",
     )
 
@@ -408,14 +485,16 @@ def _counting_rules() -> Iterator[str]:
         yield count.format(index, "TRUE")
 
 
-def _backends(servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-    for compress in (False, True):
-        for backend in backend_names(compress=compress):
+def _backends(servers: Mapping[str, Mapping[str, str]], version: tuple[int, ...]) -> Iterator[str]:
+    for kind in BackendKind:
+        for backend in backend_names(kind):
             yield f"backend {backend}\n"
-            if compress:
+            if kind is BackendKind.HTTP2:
+                yield "  option abortonclose\n"
+            elif kind is BackendKind.COMPRESSING:
                 yield f"  compression algo gzip\n  compression type {_COMPRESSED_TYPES}\n"
             for name, address in servers.get(backend, {}).items():
-                yield f"  server {name} {address} {server_options(name)}\n"
+                yield f"  server {name} {address} {server_options(name, version)}\n"
 
 
 def listener_descriptors(text: str) -> list[int]:

@@ -142,7 +142,10 @@ def start_proxy(
         output.truncate(0)
         descriptors = config.Descriptors(plain, secure, requests.fileno())
         path = folder / f"{_CONFIG}.new"
-        path.write_text(config.render_config(str(folder), options, descriptors, tables.servers, instance=os.urandom(4).hex()))
+        instance = os.urandom(4).hex()
+        path.write_text(
+            config.render_config(str(folder), options, descriptors, tables.servers, instance, haproxy_version(program))
+        )
 
         def spawn() -> subprocess.Popen[bytes]:
             return subprocess.Popen(
@@ -182,6 +185,7 @@ def _await_start(child: subprocess.Popen[bytes], folder: Path) -> None:
             raise StackdError("entry.proxy.start", f"haproxy did not start within {START_TIMEOUT_SECONDS:.0f} s")
         time.sleep(0.01)
     alerts = [line for line in (folder / _LOG).read_text(errors="replace").splitlines() if "[ALERT]" in line]
+    alerts = [line for line in alerts if "FD limit" not in line]  # HAProxy goes on after that one
     reason = alerts[0].partition(" : ")[2] if alerts else f"it exited with code {child.returncode}"
     raise StackdError("entry.proxy.start", f"failed to start haproxy: {reason}")
 

@@ -86,6 +86,7 @@ class HaproxyRuntime:
 
     def __init__(self, folder: Path, *, has_lua: bool = True) -> None:
         self._has_lua = has_lua
+        self._version: tuple[int, ...] = ()
         self._tables = Tables()
         self._unused_since: dict[str, float] = {}
         self._idle_since: dict[tuple[str, str], float] = {}
@@ -114,6 +115,7 @@ class HaproxyRuntime:
         certificates, which take one command each.
         """
         known = self._state.fingerprints
+        self._version = tuple(map(int, re.findall(r"\d+", self.info()["Version"])[:2]))
         self._pems = {}
         self._state = HaproxyState({name: _parse_map(self._send(f"show map {self._folder}/{name}")) for name in config.MAPS})
         for backend_id, name, is_draining in _parse_servers(self._send("show servers state")):
@@ -212,7 +214,8 @@ class HaproxyRuntime:
                 self._idle_since.pop((backend_id, name), None)
                 self._state.draining.discard((backend_id, name))
             else:
-                yield f"add server {backend_id}/{name} {_escape(address)} {config.server_options(name)}"
+                options = config.server_options(name, self._version)
+                yield f"add server {backend_id}/{name} {_escape(address)} {options}"
                 if name != config.WAITING:
                     yield f"enable health {backend_id}/{name}"
                 yield f"enable server {backend_id}/{name}"

@@ -59,6 +59,12 @@ class Destination(NamedTuple):
     def key(self) -> str:
         return _digest(repr((self.service, self.port, self.protocol, self.compress, *self.others)))
 
+    @property
+    def backend_kind(self) -> config.BackendKind:
+        if self.compress:
+            return config.BackendKind.COMPRESSING
+        return config.BackendKind.HTTP2 if self.protocol == "h" else config.BackendKind.PLAIN
+
 
 @dataclass(slots=True)
 class Tables:
@@ -84,8 +90,9 @@ def plan_tables(
     """
     tables = Tables()
     _assign_backends(tables, wanted.sites, backends, busy)
-    if has_lua:
-        _add_targets(tables, wanted.sites)
+    for site in wanted.sites:
+        for target in _targets(site):
+            _add_target(tables, target, can_wait=has_lua and not site.is_dashboard)
     rule_sets = {site.key: _rule_set(tables, site, has_lua=has_lua) for site in wanted.sites}
     by_host: defaultdict[str, list[IngressRoute]] = defaultdict(list)
     for site in wanted.sites:
@@ -117,11 +124,13 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
     """
     targets = {_destination(one): one for site in sites for one in _targets(site)}
     taken = {*current.values(), *busy}
-    free = {
-        compress: (name for name in config.backend_names(compress=compress) if name not in taken) for compress in (False, True)
-    }
+    free = {kind: (name for name in config.backend_names(kind) if name not in taken) for kind in config.BackendKind}
+
+    def take_free(destination: Destination) -> str:
+        return next(free[destination.backend_kind], "") or next(free[config.BackendKind.PLAIN], "")
+
     for destination, target in targets.items():
-        if backend := current.get(destination.key) or next(free[destination.compress], "") or next(free[False], ""):
+        if backend := current.get(destination.key) or take_free(destination):
             tables.maps[config.BACKEND_MAP][destination.key] = backend
             tables.servers[backend] = servers_of(target)
     for destination, target in targets.items():
@@ -129,22 +138,29 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if not backend or not (servers := servers_of(target, only_canaries=True)):
             continue
         tables.canaries[backend] = frozenset(servers)
-        second = current.get(key) or next(free[destination.compress], "") or next(free[False], "")
+        second = current.get(key) or take_free(destination)
         tables.maps[config.CANARY_MAP][backend] = second or _NO_ROUTE  # without a free backend, answer 503
         if second:
             tables.maps[config.BACKEND_MAP][key] = second
             tables.servers[second] = servers
 
 
-def _add_targets(tables: Tables, sites: Sequence[IngressRoute]) -> None:
-    """Let requests wait wherever there is a task, which may crash, or one is expected. An entry is WAITING, or the backend with
-    a digest of its tasks.
+def _add_target(tables: Tables, target: IngressRoute | AuthService, *, can_wait: bool) -> None:
+    """Let requests find a target's backend again, and wait wherever there is a task, which may crash, or one is expected. An
+    entry is WAITING, or the backend with a digest of its tasks.
     """
-    for target in (one for site in sites if not site.is_dashboard for one in _targets(site)):
-        if (target.servers or target.waits) and (backend := _backend(tables, target)):
-            tasks = _digest(" ".join(one.task for one in target.servers))
-            tables.maps[config.TARGET_MAP][_target_key(target)] = f"{backend}|{tasks}" if target.servers else config.WAITING
-            tables.servers[backend][config.WAITING] = config.WAITING_ADDRESS
+    if not (backend := _backend(tables, target)):
+        return
+    if servers_of(target):
+        tasks = _digest(" ".join(server.task for server in target.servers))
+        entry = f"{backend}|{tasks}"
+    elif target.waits and can_wait:
+        entry = config.WAITING
+    else:
+        return
+    tables.maps[config.TARGET_MAP][_target_key(target)] = entry
+    if can_wait:
+        tables.servers[backend][config.WAITING] = config.WAITING_ADDRESS
 
 
 def _target_key(target: IngressRoute | AuthService) -> str:
@@ -171,7 +187,7 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
         failure = _TOO_LONG
     else:
         failure = "route rules need an HAProxy that was built with Lua" if text and not has_lua else ""
-    if _destination(site).compress and _backend(tables, site).startswith("b"):
+    if _destination(site).compress and _backend(tables, site).startswith(config.BackendKind.PLAIN):
         tables.failures[f"served without compression, which is limited to {config.COMPRESSING_BACKENDS} services"].append(site)
     if failure:
         tables.failures[failure].append(site)

@@ -1,5 +1,5 @@
 -- Keeps requests waiting while their route has no task (docs/design/066). They arrive at the frontend `wait` after their
--- access checks, with the ticket TARGET|START|TIMEOUT. haproxy_tables.py fills the map of targets.
+-- access checks, with a ticket (haproxy_config.py). haproxy_tables.py fills the map of targets.
 
 local targets = Map.new(os.getenv("STACKD_PROXY_DIR") .. "/targets.map", Map._str)
 
@@ -65,8 +65,11 @@ end
 
 core.register_action("wait", { "http-req" }, function(txn, seconds, per_route, in_all)
   local ticket = txn.f:fc_pp_unique_id()
-  local target, start, timeout = ticket:match("^(%x+)|(%d+)|(.*)$")
-  local place, deadline = { target = target }, tonumber(start) + tonumber(seconds) * 1000
+  local target, start, timeout = ticket:match("^(%x+)|(%d+)|([^|]*)")
+  local place = { target = target }
+  -- Processes share only the wall clock, which may be set at any time. The rest of the wait is measured on the steady clock.
+  local waited = math.max(0, txn:get_var("txn.now") - tonumber(start))
+  local deadline = now_ms() + tonumber(seconds) * 1000 - waited
   if tonumber(timeout) then txn:set_var("txn.timeout", tonumber(timeout)) end
   while now_ms() < deadline and not has_left(txn, ticket) do
     local backend = find_backend(target)

@@ -61,3 +61,8 @@ def test_browser_gets_configured_headers_and_gzip_from_the_proxy_and_can_upload_
     assert browser.run(header.format("content-encoding")) == "gzip"
     assert browser.run("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
     assert status_of(browser, "/", "method: 'PUT', body: new Blob([new Uint8Array(20e6)])") == 200
+
+
+def test_browser_gets_502_instead_of_repeating_a_post_that_the_task_does_not_answer(browser: Browser) -> None:
+    browser.open("https://plain.test/form", '"/form"')
+    assert status_of(browser, "/drop", "method: 'POST', body: 'order=1'") == 502

@@ -6,6 +6,7 @@ import socket
 from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,7 @@ from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.spec.routing.rules import BasicAuth, ForwardAuth, RateLimit, Rules
 from tests.integration.ingress.test_connections import until
 from tests.integration.ingress.test_rules import AUTH, AUTHELIA, USERS
+from tests.support.needs import FAKETIME
 from tests.support.servers.ingress_proxy import AUTH_PORT, SESSION, TASK, ProxyUnderTest, a_route, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
@@ -67,6 +69,24 @@ def test_request_is_not_delivered_after_its_client_has_gone(proxy, clients) -> N
     proxy.serve(a_route("a.test"))
     until_waiting(proxy, 0)
     assert (proxy.get("a.test/").status, proxy.task.requests) == (200, ["/"])
+
+
+def test_only_requests_whose_clients_stay_are_delivered_of_those_that_arrive_together(proxy) -> None:
+    proxy.serve(waiting(secure=False))
+    runtime = HaproxyRuntime(proxy.folder)
+    with ExitStack() as stack:
+        sockets = proxy.inside(
+            lambda: [stack.enter_context(socket.create_connection(("127.0.0.1", 80), 30)) for _ in range(40)]
+        )
+        for client, path in zip(sockets, [b"/stays", b"/gone"] * 20, strict=True):
+            client.sendall(b"POST %b HTTP/1.1\r\nHost: a.test\r\nContent-Length: 70000\r\n\r\n%b" % (path, bytes(70_000)))
+        until_waiting(proxy, 40)
+        for client in sockets[1::2]:
+            client.close()
+        until(lambda: "\nwaiting,BACKEND,0,0,20," in runtime._send("show stat waiting 2 -1"))
+        proxy.serve(a_route("a.test", secure=False))
+        until_waiting(proxy, 0)
+    assert proxy.task.requests == ["/stays"] * 20
 
 
 def send_and_half_close(proxy: ProxyUnderTest, url: str, header: str = "Accept: */*") -> int:
@@ -188,6 +208,22 @@ def test_request_gets_503_when_its_time_is_up(proxy, monkeypatch) -> None:
     monkeypatch.setattr(haproxy_config, "WAIT_SECONDS", 1)
     proxy.serve(waiting())
     assert [proxy.get("a.test/", "-m", seconds).status for seconds in ("0.5", "10")] == [0, 503]
+
+
+@pytest.mark.long
+@pytest.mark.needs("faketime")
+@pytest.mark.parametrize("step", ["-1h", "+1h"])
+def test_wait_keeps_its_length_after_the_clock_was_set(proxy, monkeypatch, step) -> None:
+    monkeypatch.setattr(haproxy_config, "WAIT_SECONDS", 2)
+    with monkeypatch.context() as patch:
+        # HAProxy's own C libraries come first: libfaketime deadlocks with jemalloc, and might load other versions of them.
+        patch.setenv("LD_PRELOAD", f"{FAKETIME} libc.so.6 libm.so.6 libdl.so.2 librt.so.1 libpthread.so.0")
+        patch.setenv("FAKETIME_TIMESTAMP_FILE", "/clock")  # in the proxy's chroot
+        patch.setenv("FAKETIME_NO_CACHE", "1")
+        patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        proxy.serve(waiting(secure=False))
+    (proxy.folder / haproxy_config.CHROOT / "clock").write_text(step)
+    assert [proxy.get("http://a.test/", "-m", seconds).status for seconds in ("0.5", "10")] == [0, 503]
 
 
 def test_waiting_request_survives_the_replacement_of_the_proxy(proxy, clients) -> None:

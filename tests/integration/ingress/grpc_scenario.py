@@ -1,0 +1,110 @@
+"""Makes gRPC calls through a real proxy, and prints what happened as JSON. It runs in a network namespace of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from queue import SimpleQueue
+
+import grpc
+
+from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.haproxy_runtime import HaproxyRuntime
+from stackd.ingress.reconciler import IngressReconciler
+from tests.support.fakes.ingress_namespace import FakeIngressHost
+from tests.support.servers.ingress_proxy import TASK, TASK_PORT, a_route
+
+TIMEOUT_SECONDS = 20
+
+
+def answer(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+    """Echo each message, unless it asks for something else."""
+    for request in requests:
+        if request == b"fail":
+            context.abort(grpc.StatusCode.NOT_FOUND, "no such order")
+        if request == b"crash":
+            os._exit(1)
+        yield request
+        if request == b"watch":
+            ended = threading.Event()
+            if not context.add_callback(ended.set) or ended.wait(TIMEOUT_SECONDS):
+                print("cancelled", flush=True)
+            else:
+                print("still running", flush=True)
+
+
+def run_task() -> None:
+    handler = grpc.method_handlers_generic_handler("shop", {"call": grpc.stream_stream_rpc_method_handler(answer)})
+    server = grpc.server(ThreadPoolExecutor(4), handlers=(handler,))
+    server.add_insecure_port(f"{TASK.address}:{TASK_PORT}")
+    server.start()
+    print("listening", flush=True)
+    sys.stdin.read()
+
+
+def result_of(responses: grpc.Call) -> str:
+    """Read a call to its end, and return its messages and its status."""
+    words = []
+    try:
+        words.extend(response.decode() for response in responses)
+    except grpc.RpcError as error:
+        return " ".join([*words, error.code().name, error.details()])
+    return " ".join([*words, "OK"])
+
+
+def make_calls(folder: Path, proxy: IngressReconciler, task: subprocess.Popen[str]) -> Iterator[tuple[str, object]]:
+    def serve(**fields: object) -> None:
+        proxy.submit(NodeIngress(ports=(80, 443), sites=(a_route("a.test", http2=True, secure=False, **fields),)))
+        proxy.barrier().result(60)
+
+    serve(servers=(), waits=True)
+    channel = grpc.insecure_channel("127.0.0.1:80", (("grpc.default_authority", "a.test"), ("grpc.enable_http_proxy", 0)))
+    method = channel.stream_stream("/shop/call")
+    calls = ([b"a", b"b"], [b"fail"], [b"a", b"fail"])
+    held = [method(iter(messages), timeout=TIMEOUT_SECONDS) for messages in calls]
+    while not held[0].done() and "\nwait,FRONTEND,,,3," not in HaproxyRuntime(folder)._send("show stat -1 1 -1"):
+        time.sleep(0.02)
+    serve()
+    yield "held", [result_of(responses) for responses in held]
+    yield "direct", [result_of(method(iter(messages), timeout=TIMEOUT_SECONDS)) for messages in calls]
+
+    requests = SimpleQueue[bytes]()
+    responses = method(iter(requests.get, b""), timeout=TIMEOUT_SECONDS)
+    for message in (b"a", bytes(1_000_000), b"b"):
+        requests.put(message)
+        assert next(responses) == message
+    requests.put(b"fail")
+    yield "dialogue", result_of(responses)
+
+    responses = method(iter([b"watch"]), timeout=2 * TIMEOUT_SECONDS)
+    next(responses)
+    responses.cancel()
+    yield "watch", task.stdout.readline().strip()
+
+    yield "crash", result_of(method(iter([b"crash"]), timeout=TIMEOUT_SECONDS))
+
+
+def main(folder: Path) -> None:
+    proxy = IngressReconciler(FakeIngressHost(folder))
+    with subprocess.Popen([sys.executable, __file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as task:
+        task.stdout.readline()
+        proxy.open()
+        try:
+            print(json.dumps(dict(make_calls(folder, proxy, task))), flush=True)
+        finally:
+            proxy.remove()
+
+
+if __name__ == "__main__":
+    if sys.argv[1:]:
+        main(Path(sys.argv[1]))
+    else:
+        run_task()
+    os._exit(0)  # gRPC's threads may never exit
