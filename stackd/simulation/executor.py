@@ -66,7 +66,7 @@ class FakeController:
         self._is_started = False
         """True if this controller started the container, or found after an agent restart that it had already been started."""
 
-    async def adopt(self) -> AdoptedTask | None:
+    async def adopt(self, *, has_ended: bool = False) -> AdoptedTask | None:
         self._check_engine()
         container = self._host.containers.get(self._context.id)
         if container is None:
@@ -174,6 +174,9 @@ class FakeController:
         await self._delay(self._behaviour.stop_seconds, 0.01, 0.3)
         self._host.end(container, 143)
         return _exit(container)
+
+    async def keep_stopped(self, is_replaced: Callable[[], bool]) -> None:
+        """Return at once, because nothing else starts a simulated container."""
 
     async def remove(self) -> None:
         await self._delay(None, 0.01, 0.1)

@@ -134,8 +134,11 @@ class UntilListening(Protocol):
 class Controller(Protocol):
     """The interface through which the agent prepares, starts, stops and removes one task's container or process."""
 
-    async def adopt(self) -> AdoptedTask | None:
-        """Return the task's existing state on the host, for example after an agent restart, or None if there is none."""
+    async def adopt(self, *, has_ended: bool = False) -> AdoptedTask | None:
+        """Return the task's existing state on the host, for example after an agent restart, or None if there is none.
+
+        A task that `has_ended` gets no ports or networks, even if something else has started its container again.
+        """
         ...
 
     async def prepare(self) -> TaskHandle:
@@ -200,6 +203,10 @@ class Controller(Protocol):
         """Send the stop signal, wait for the grace period, then kill the task. Return None if its container was created but
         never ran.
         """
+        ...
+
+    async def keep_stopped(self, is_replaced: Callable[[], bool]) -> None:
+        """Stop an ended task whenever it runs again and `is_replaced`. Return once nothing can start it any more."""
         ...
 
     async def remove(self) -> None:

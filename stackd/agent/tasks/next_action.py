@@ -27,6 +27,7 @@ class Operation(enum.Enum):
     FENCE_OFF = enum.auto()
     STOP_FOR_HOST = enum.auto()
     STOP_WITHOUT_NETWORK = enum.auto()
+    KEEP_STOPPED = enum.auto()
     REMOVE = enum.auto()
     FORGET = enum.auto()
 
@@ -78,6 +79,8 @@ class Surroundings(NamedTuple):
     """Returns True if the task shares the network namespace of a task that has ended or is being stopped."""
     is_network_in_use: Callable[[], bool] = bool
     """Returns True while another task runs in this task's network namespace."""
+    is_slot_taken: Callable[[], bool] = bool
+    """Returns True while this node has an unfinished task in this task's slot."""
 
 
 def next_action(
@@ -124,7 +127,11 @@ def next_action(
         case Step.NOTHING:  # a finished task's container and logs are kept until the manager deletes the task
             if (orders.is_restarting or desired == TaskState.REMOVE) and presence is not Presence.REMOVED:
                 return Operation.REMOVE
-            return Operation.FORGET if orders.is_discarded or orders.is_restarting else Wait.IDLE
+            if orders.is_discarded or orders.is_restarting:
+                return Operation.FORGET
+            if is_terminal(state) and presence is not Presence.REMOVED:
+                return Operation.KEEP_STOPPED
+            return Wait.IDLE
         case unknown:
             assert_never(unknown)
 

@@ -59,7 +59,7 @@ class TaskOperations:
         task's status. `looked_up` is set even if the lookup fails.
         """
         try:
-            found = await self._controller.adopt()
+            found = await self._controller.adopt(has_ended=is_terminal(self._task.status.state))
             if found is not None:
                 await self._hooks.find_data()
         finally:

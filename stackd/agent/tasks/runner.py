@@ -24,8 +24,9 @@ from stackd.agent.tasks.operations import TaskHooks, TaskOperations
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
+from stackd.engine.state.restart_rules import allows_restart
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState, has_process, is_terminal
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, has_process, is_terminal
 from stackd.spec.stack import TaskSpec
 from stackd.util.retry import Backoff
 
@@ -44,6 +45,7 @@ _ALWAYS_RETRIED = frozenset(
         Operation.FENCE_OFF,
         Operation.STOP_FOR_HOST,
         Operation.STOP_WITHOUT_NETWORK,
+        Operation.KEEP_STOPPED,
         Operation.REMOVE,
     }
 )
@@ -251,6 +253,9 @@ class TaskRunner:
                 await self._operations.stop_for_host()
             case Operation.STOP_WITHOUT_NETWORK:
                 await self._operations.stop_without_network()
+            case Operation.KEEP_STOPPED:
+                await self.controller.keep_stopped(self._is_replaced)
+                await _until_cancelled()
             case Operation.REMOVE:
                 async with self._removing:
                     await self._operations.remove()
@@ -260,6 +265,14 @@ class TaskRunner:
                 self._released = True
             case unknown:
                 assert_never(unknown)
+
+    def _is_replaced(self) -> bool:
+        """Return True if the cluster has stopped this ended task, or runs another in its place."""
+        if self.status.state not in SELF_TERMINATED or self._node.is_slot_taken():
+            return True
+        if self.assignment.desired <= TaskState.COMPLETE:
+            return False  # a finished job, or a task whose end no leader has seen
+        return allows_restart(self.spec.restart, self.status, self.assignment.restarts)
 
     async def _fail(self, fault: TaskFault) -> None:
         self._task.fail(fault)

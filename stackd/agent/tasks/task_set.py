@@ -371,6 +371,7 @@ class TaskSet:
             is_volume_locked=partial(self._uses_locked_volume, progress),
             has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
             is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
+            is_slot_taken=partial(self._is_slot_taken, stored.assignment),
         )
 
         async def archive_log() -> None:
@@ -410,6 +411,10 @@ class TaskSet:
             if runner.assignment.desired > TaskState.COMPLETE and not is_terminal(runner.status.state)
         )
         return any((other.stack, other.service) == service for other in stopping)
+
+    def _is_slot_taken(self, assignment: Assignment) -> bool:
+        unfinished = (runner for runner in self._by_slot[assignment.slot].values() if not is_terminal(runner.status.state))
+        return any(runner.assignment.service_id == assignment.service_id for runner in unfinished)
 
     def _uses_locked_volume(self, task: TaskProgress) -> bool:
         locked = (name for name, stacks in self._volume_locks if _is_among(task, stacks))

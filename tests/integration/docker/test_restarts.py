@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.docker.adoption.records import AdoptedContainer
 from stackd.base.errors import Retry, StackdError, TaskFault
 from tests.support.builders.docker import IMAGE, a_context, shell, wait_for_signal_handler
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
@@ -198,5 +199,24 @@ def test_waiting_for_a_container_to_exit_survives_a_dockerd_restart(
             assert await prepared.pid() > 0
         finally:
             await executor.close()
+
+    run(scenario)
+
+
+def test_container_that_is_handed_back_to_docker_is_not_kept_stopped(bench: DockerHarness, run: Run) -> None:
+    context = a_context()
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            task = executor.controller(context)
+            await task.prepare()
+            handle = await task.start()
+            record = AdoptedContainer(
+                task=context.id, stack="", container=handle.container_id, name="", restart={}, released=True
+            )
+            executor.adoption.store.record_adopted("web.1", record)
+            await task.stop()
+            await task.keep_stopped(is_replaced=lambda: True)
+            assert await task.pid() == handle.pid
 
     run(scenario)

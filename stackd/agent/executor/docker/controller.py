@@ -37,6 +37,7 @@ from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.exec import DockerExec
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.docker.revival import keep_stopped
 from stackd.agent.executor.docker.volume_options import mismatched_volumes
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
@@ -82,14 +83,14 @@ class DockerController:
         self._started_container: ContainerInfo | None = None
         """The container's inspect data from when Docker last started it. Its PID and addresses stay valid while it runs."""
 
-    async def adopt(self) -> AdoptedTask | None:
+    async def adopt(self, *, has_ended: bool = False) -> AdoptedTask | None:
         await self._wait_pending()
         container = await self._container.find()
         if container is None:
             return None
         if not self._host.container_networks.has_run(container):
             return AdoptedTask(container.handle, running=False)
-        if container.ended:
+        if container.ended or has_ended:
             await self._host.ports.release(self._context.id)
         else:
             task = self._context.assignment
@@ -313,6 +314,10 @@ class DockerController:
         if container is not None and container.started:
             await self._container.kill(self._host.watch.track(container.id))
             await self._host.container_networks.withdraw(self._context.id)
+
+    async def keep_stopped(self, is_replaced: Callable[[], bool]) -> None:
+        await self._wait_pending()
+        await keep_stopped(self._context, self._container, self._host.watch, is_replaced)
 
     async def remove(self) -> None:
         await self._wait_pending()

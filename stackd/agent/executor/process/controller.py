@@ -99,7 +99,7 @@ class ProcessController:
         self._container = container
         self._check = resolve_health_check(container.healthcheck)
 
-    async def adopt(self) -> AdoptedTask | None:
+    async def adopt(self, *, has_ended: bool = False) -> AdoptedTask | None:
         ended = self._directory.exit()
         if ended is not None:
             await self._withdraw_ports()
@@ -255,6 +255,9 @@ class ProcessController:
             return await self._exit()
         await self._withdraw_ports()
         return None
+
+    async def keep_stopped(self, is_replaced: Callable[[], bool]) -> None:
+        """Return at once, because only stackd can start a task of this executor."""
 
     async def remove(self) -> None:
         monitor = self._monitor()
