@@ -79,6 +79,7 @@ class TaskHandle:
     image_port: int = 0
     is_early: bool = False
     mismatched_volumes: tuple[str, ...] = ()
+    unenforced_limits: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

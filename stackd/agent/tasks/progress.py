@@ -146,6 +146,7 @@ class TaskProgress:
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             mismatched_volumes=(handle and handle.mismatched_volumes) or before.mismatched_volumes,
+            unenforced_limits=(handle and handle.unenforced_limits) or before.unenforced_limits,
             unconfirmed_ns=unconfirmed if state is TaskState.RUNNING else Duration(0),
             lacks_image=before.lacks_image and state is TaskState.SHUTDOWN,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",

@@ -161,22 +161,31 @@ def _kernel(facts: HostFacts) -> Finding:
 
 
 def _limits(facts: HostFacts) -> Finding:
-    if not facts.cgroup_version and facts.uses_docker:
-        return _ok("limits", "enforced by Docker")
-    if not facts.cgroup_version:
+    if facts.unlimited is None:
+        return _ok("limits", "not checked, because only Docker knows which it can enforce")
+    if not facts.cgroup_version and not facts.uses_docker:
         text = "no writable cgroups: tasks with resource limits are rejected"
         if facts.confined or not facts.root:
             return _ok("limits", text)  # the kernel finding already warns about this
         return Finding(name="limits", level=Level.WARNING, message=text, remedy="mount /sys/fs/cgroup read-write")
-    version = f"cgroup v{facts.cgroup_version}"
-    if facts.unlimited:
-        return Finding(
-            name="limits",
-            level=Level.WARNING,
-            message=f"{version} cannot limit {' and '.join(facts.unlimited)}: tasks with such limits are rejected",
-            remedy="add cgroup_enable=memory to the kernel command line" if "memory" in facts.unlimited else "",
-        )
-    return _ok("limits", f"{version} limits memory, cpus and pids")
+    enforcer = "Docker" if facts.uses_docker else f"cgroup v{facts.cgroup_version}"
+    common = [key for key in facts.unlimited if key in ("memory", "cpus", "pids")]
+    rare = [key for key in facts.unlimited if key not in common]
+    note = f"; no kernel support for {', '.join(rare)}" if rare else ""
+    if not common:
+        return _ok("limits", f"{enforcer} limits memory, cpus and pids{note}")
+    if not facts.uses_docker:
+        effect = "tasks with such limits are rejected"
+    elif "cpus" in common:
+        effect = "tasks with a cpus limit are rejected, and others run without such limits"
+    else:
+        effect = "tasks run without such limits"
+    return Finding(
+        name="limits",
+        level=Level.WARNING,
+        message=f"{enforcer} cannot limit {' and '.join(common)}: {effect}{note}",
+        remedy="add cgroup_enable=memory to the kernel command line, and reboot" if "memory" in common else "",
+    )
 
 
 def _apparmor(facts: HostFacts) -> Iterator[Finding]:

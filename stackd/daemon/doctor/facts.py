@@ -75,7 +75,8 @@ class HostFacts:
     - `images_error`: why tasks run without Docker can't use images.
     - `apparmor_obstacle`: why those tasks get no AppArmor profile, although the kernel has AppArmor.
     - `port_reason`: why the port forwarding mode was chosen.
-    - `cgroup_version`: 0 if no cgroup is writable. `unlimited` lists the resources that cgroups can't limit.
+    - `cgroup_version`: 0 if no cgroup is writable. `unlimited` lists the limits that the executor can't enforce, or is None if
+      Docker didn't tell.
     - `open_files`, `processes`: the hard limits, or -1 for unlimited.
     - `ports_checked`: the number of ports checked.
     - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.
@@ -101,7 +102,7 @@ class HostFacts:
     port_reason: str = ""
     has_nftables: bool = True
     cgroup_version: int = 2
-    unlimited: tuple[str, ...] = ()
+    unlimited: tuple[str, ...] | None = ()
     clock_synchronized: bool | None = True
     data_dir: str = "/var/lib/stackd"
     writable: bool = True

@@ -22,7 +22,7 @@ from stackd.agent.executor.monitor.kernel import CLONE_NEWIPC, CLONE_NEWNET, CLO
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.agent.executor.network.overlay import check_networks
 from stackd.agent.executor.process import detect_port_mode
-from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
+from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, detect
 from stackd.agent.executor.process.plan.apparmor import profile_obstacle
 from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.api.transport.addresses import DEFAULT_PORT
@@ -99,7 +99,7 @@ def probe_host(
         port_reason=reason,
         has_nftables=has_nft(),
         cgroup_version=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
-        unlimited=tuple(filter(None, groups.unsupported_limits(_ANY_LIMIT).split(", "))) if groups else (),
+        unlimited=_docker_unlimited(address, engine) if uses_docker else _process_unlimited(groups),
         clock_synchronized=_is_clock_synchronized(),
         data_dir=str(data_dir),
         writable=os.access(directory, os.W_OK | os.X_OK),
@@ -155,6 +155,24 @@ def _engine(address: str) -> tuple[DockerState, str, str]:
         return DockerState.ANSWERS, engine_version(address), ""
     except TaskFault as fault:
         return DockerState.SILENT, "", fault.message
+
+
+def _docker_unlimited(address: str, engine: DockerState) -> tuple[str, ...] | None:
+    if engine is not DockerState.ANSWERS:
+        return None
+    from stackd.agent.executor.docker import unsupported_limits
+
+    try:
+        return unsupported_limits(address)
+    except TaskFault:
+        return None
+
+
+def _process_unlimited(groups: CgroupDriver | None) -> tuple[str, ...]:
+    if groups is None:
+        return ()
+    keys = tuple(filter(None, groups.unsupported_limits(_ANY_LIMIT).split(", ")))
+    return keys if groups.can_limit_swap() else (*keys, "memswap_limit")
 
 
 def _engine_networks(address: str, directory: Path) -> tuple[str, str]:

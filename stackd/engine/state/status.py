@@ -137,6 +137,8 @@ class TaskStatus(Record, tag="task-status"):
     """The monitor period after which its node will confirm that the task still runs, or 0 once it has."""
     start_ports: Annotated[tuple[int, ...] | None, since(9)] = None
     """The ports on which it was reachable at the end of its start, or None while `listeners` still shows them."""
+    unenforced_limits: Annotated[tuple[str, ...], since(9)] = ()
+    """The stack file keys of the limits that the task runs without, because its node's kernel can't enforce them."""
 
     @property
     def has_failed(self) -> bool:

@@ -46,6 +46,7 @@ from stackd.manager.views.pushed_images import pushed_image_problems
 from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
+from stackd.manager.views.unenforced_limits import limit_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
 from stackd.manager.views.volume_options import volume_option_problems
 
@@ -67,6 +68,7 @@ FINDERS = (
     Finder("certificates", certificate_problems),
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
     Finder("memory", oom_kill_problems),
+    Finder("limits", lambda view, _now: limit_problems(view)),
     Finder("data", data_problems),
     Finder("members", lambda view, _now: member_problems(view)),
     Finder("volumes", lambda view, _now: volume_option_problems(view)),

@@ -66,6 +66,8 @@ class PrivateDockerd:
         self._firewall = firewall
         self.settings: dict[str, Any] = {"ip": default_ip} if default_ip else {}
         """The content of daemon.json at the next start."""
+        self.wrapper: tuple[str, ...] = ()
+        """A command prefix for the next start."""
         if USES_CONTAINERD_STORE:
             self.settings["features"] = {"containerd-snapshotter": True}
         self._namespace = self._name if isolated else namespace
@@ -90,7 +92,7 @@ class PrivateDockerd:
         enter += [*WITH_HOSTNAME, self._hostname] if self._hostname else []
         with (self.directory / "dockerd.log").open("ab") as log:
             self._process = subprocess.Popen(
-                [*enter, "dockerd", *arguments],
+                [*enter, *self.wrapper, "dockerd", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -9,10 +9,10 @@ Importing this package loads docker-py, which costs about 12 MB and 0.3 s.
     adoption/               taking over containers from Compose and services from Swarm
     start_gate, prestart    holding a started container until its networks are ready, or until its turn
     attached_containers     standalone containers on cluster networks
-    container_log, storage, images, volumes, secret_files, registry_logins, orphans, revival
+    container_log, storage, images, volumes, secret_files, registry_logins, orphans, revival, dropped_limits
 """
 
-from stackd.agent.executor.docker.engine.client import engine_version, network_obstacle
+from stackd.agent.executor.docker.engine.client import engine_version, network_obstacle, unsupported_limits
 from stackd.agent.executor.docker.executor import DockerExecutor
 
-__all__ = ["DockerExecutor", "engine_version", "network_obstacle"]
+__all__ = ["DockerExecutor", "engine_version", "network_obstacle", "unsupported_limits"]

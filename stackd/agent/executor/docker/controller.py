@@ -28,6 +28,7 @@ from stackd.agent.executor.docker.confinement import confine_running
 from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.container_log import ContainerLog
 from stackd.agent.executor.docker.creation import ContainerCreation
+from stackd.agent.executor.docker.dropped_limits import dropped_limits
 from stackd.agent.executor.docker.early_checks import passes_early
 from stackd.agent.executor.docker.engine.attach import DockerAttachment
 from stackd.agent.executor.docker.engine.client import DockerApiError
@@ -103,7 +104,7 @@ class DockerController:
             else:
                 self._unannounced = container
         if not container.ended:
-            return AdoptedTask(container.handle, running=True)
+            return AdoptedTask(self._handle_of(container), running=True)
         return AdoptedTask(container.handle, False, await self._judge(container.exit, self._host.watch.track(container.id)))
 
     async def prepare(self) -> TaskHandle:
@@ -170,7 +171,10 @@ class DockerController:
             listening = until_listening(container.handle, is_healthy=bool(container.health))
             await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
         await self._open(container)
-        return replace(container.handle, is_early=is_early)
+        return replace(self._handle_of(container), is_early=is_early)
+
+    def _handle_of(self, container: ContainerInfo) -> TaskHandle:
+        return replace(container.handle, unenforced_limits=dropped_limits(self._context.spec, container))
 
     async def _open(self, container: ContainerInfo) -> None:
         await self._host.ports.open(self._context.id, container)

@@ -2,7 +2,7 @@
 
 The version is detected from /sys/fs/cgroup. All cgroups of one stackd daemon share a parent, so that leftovers can be told
 apart from the cgroups of other programs. A limit that cannot be enforced is never ignored: `unsupported_limits` names it and
-the caller rejects the task.
+the caller rejects the task. Only a task with a swap limit runs without it, and reports that.
 """
 
 from __future__ import annotations
@@ -50,6 +50,10 @@ class CgroupDriver(Protocol):
 
     def unsupported_limits(self, limits: Resources) -> str:
         """Return the names of the limits that this host cannot enforce, separated by commas, or "" if there are none."""
+        ...
+
+    def can_limit_swap(self) -> bool:
+        """Return True if the kernel counts the swap of each cgroup."""
         ...
 
     def create(self, name: str, limits: Resources) -> TaskCgroup:
@@ -152,6 +156,9 @@ class CgroupV1Driver:
             if controller not in self._controllers
         )
 
+    def can_limit_swap(self) -> bool:
+        return (self._root / "memory" / "memory.memsw.limit_in_bytes").exists()
+
     def create(self, name: str, limits: Resources) -> TaskCgroup:
         joins = []
         for controller in _controllers_for(limits, self._controllers):
@@ -225,6 +232,10 @@ class CgroupV2Driver:
         return ", ".join(
             limit_name for controller, limit_name in _required_controllers(limits).items() if controller not in present
         )
+
+    def can_limit_swap(self) -> bool:
+        groups = [limit.parent for limit in (*self._root.glob("memory.max"), *self._root.glob("*/memory.max"))]
+        return not groups or any((group / "memory.swap.max").exists() for group in groups)  # the root cgroup doesn't tell
 
     def create(self, name: str, limits: Resources) -> TaskCgroup:
         group = self._parent / name

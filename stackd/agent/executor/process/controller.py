@@ -115,11 +115,14 @@ class ProcessController:
             return await self.adopt()
         self._oom_kills = self._host.oom_kills(self._context.id)  # an earlier daemon may have reported them
         await confine_older_task(self._host, self._context, pid)
-        return AdoptedTask(TaskHandle(pid=pid), running=state == "running")
+        return AdoptedTask(self._handle(pid), running=state == "running")
+
+    def _handle(self, pid: int = 0) -> TaskHandle:
+        return TaskHandle(pid=pid, unenforced_limits=self._host.unenforced_limits(self._context.spec.limits))
 
     async def prepare(self) -> TaskHandle:
         if self._monitor() is not None and self._directory.record() is not None:
-            return TaskHandle()
+            return self._handle()
         node = self._host.describe()
         check_executor(self._context, "process")
         assigned_port = 0 if self._host.isolated or not uses_task_port(self._context.spec) else self._host.free_port()
@@ -148,7 +151,7 @@ class ProcessController:
         except TaskFault:
             await self.remove()
             raise
-        return TaskHandle()
+        return self._handle()
 
     async def prestart(self) -> None:
         """Do nothing: without Docker there is no start-up work to do in advance, because the task's namespaces and filesystem

@@ -366,7 +366,7 @@ class ProcessHost:
             raise TaskFault(
                 "agent.process.limits",
                 f"cannot enforce resource limits on this host: no control groups for {unsupported}",
-                hint="run stackd as root on a host with cgroups, or remove deploy.resources.limits",
+                hint="run `stackd doctor` on the node, or remove deploy.resources.limits",
             )
         try:
             return self._groups.create(task_id, limits)
@@ -374,6 +374,12 @@ class ProcessHost:
             raise TaskFault(
                 "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
             ) from error
+
+    def unenforced_limits(self, limits: Resources) -> tuple[str, ...]:
+        """Return the stack file keys of the limits that a task runs without."""
+        if limits.memory_swap_bytes > 0 and self._groups is not None and not self._groups.can_limit_swap():
+            return ("memswap_limit",)
+        return ()
 
     def try_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
         """Create the cgroup of a task that may also run without one, or return an empty one if the host doesn't allow it."""

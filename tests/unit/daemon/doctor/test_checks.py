@@ -145,6 +145,20 @@ def test_doctor_names_the_resource_limits_that_cannot_be_enforced(
     assert (limits.level, words in limits.message) == (level, True)
 
 
+@pytest.mark.parametrize(
+    ("unlimited", "level", "words"),
+    [
+        (("memory",), Level.WARNING, "Docker cannot limit memory: tasks run without such limits"),
+        (("cpus", "pids"), Level.WARNING, "tasks with a cpus limit are rejected"),
+        (("memswap_limit",), Level.OK, "no kernel support for memswap_limit"),
+        (None, Level.OK, "not checked"),
+    ],
+)
+def test_doctor_says_what_docker_does_with_limits_that_it_cannot_enforce(unlimited, level, words) -> None:
+    limits = found(replace(SERVER, cgroup_version=0, unlimited=unlimited), "limits")
+    assert (limits.level, words in limits.message) == (level, True)
+
+
 def test_doctor_suggests_no_package_if_the_kernel_rejects_nftables_rules() -> None:
     publishing = found(replace(BARE, has_nftables=True, port_reason="the kernel refuses rules"), "publishing")
     assert (publishing.level, publishing.remedy) == (Level.WARNING, "")

@@ -73,6 +73,27 @@ def engine_version(base_url: str) -> str:
         raise engine_unavailable(exc) from exc
 
 
+def unsupported_limits(base_url: str) -> tuple[str, ...]:
+    """Return the stack file keys of the limits that the Docker Engine at `base_url` can't enforce. Raises TaskFault."""
+    flags = {
+        "memory": "MemoryLimit",
+        "cpus": "CpuCfsQuota",
+        "pids": "PidsLimit",
+        "memswap_limit": "SwapLimit",
+        "cpu_shares": "CPUShares",
+        "cpuset": "CPUSet",
+    }
+    try:
+        with contextlib.closing(DockerApiClient(base_url, PING_SECONDS)) as client:
+            info = client.info()
+    except CONNECTION_ERRORS as exc:
+        raise engine_unavailable(exc) from exc
+    keys = [key for key, flag in flags.items() if info.get(flag) is False]
+    if any(re.search(r"No (blkio|io\.)", warning) for warning in info.get("Warnings") or ()):  # there is no flag for it
+        keys.append("blkio_config")
+    return tuple(keys)
+
+
 def network_obstacle(base_url: str, data_dir: Path) -> Obstacle | None:
     """Return the reason why containers would use Docker's networks instead of stackd's, or None if they can use stackd's.
 

@@ -63,6 +63,8 @@ class ContainerInfo:
     """The program and its arguments, with the image's defaults and without stackd's wrapper."""
     volumes: tuple[tuple[str, str], ...] = ()
     """The target and the name of each volume."""
+    host_settings: frozenset[str] = frozenset()
+    """The fields of its `HostConfig` that are set, and not to "unlimited"."""
 
     @property
     def started(self) -> bool:
@@ -120,6 +122,7 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),
         json_log=_json_log(inspected),
+        host_settings=frozenset(name for name, value in (inspected.get("HostConfig") or {}).items() if value and value != -1),
         check=_health_check(config),
         volumes=tuple(sorted((one["Destination"], one["Name"]) for one in inspected.get("Mounts") or () if one.get("Name"))),
         started_at=parse_timestamp(state["StartedAt"]) if "StartedAt" in state else Instant(0),

@@ -12,6 +12,7 @@ import pytest
 
 from stackd.agent.executor.process import cgroups
 from stackd.agent.executor.process.cgroups import CgroupDriver, detect
+from stackd.agent.executor.process.host import ProcessHost
 from stackd.spec.stack import Resources
 
 ALL = Resources(nano_cpus=1_500_000_000, memory_bytes=64 << 20, pids=40)
@@ -222,3 +223,20 @@ def test_processes_are_moved_out_of_the_root_cgroup_of_a_container(tmp_path: Pat
     groups.create(TASK, Resources(pids=7))
     assert (tmp_path / "cgroup.subtree_control").read_text() == "+memory +pids"
     assert (tmp_path / "init/cgroup.procs").read_text() == "22"
+
+
+@pytest.mark.parametrize(
+    ("files", "swap_file"),
+    [
+        (["memory/cgroup.procs"], "memory/memory.memsw.limit_in_bytes"),
+        (["cgroup.controllers", "cgroup.subtree_control", "stackd/memory.max"], "stackd/memory.swap.max"),
+    ],
+)
+def test_swap_limit_is_reported_as_unenforced_only_without_swap_accounting(tmp_path: Path, files, swap_file) -> None:
+    for name in files:
+        _file(tmp_path / name)
+    host = ProcessHost(tmp_path / "state", tmp_path, isolated=False, groups=detect("stackd", tmp_path))
+    limits = [Resources(memory_bytes=1, memory_swap_bytes=swap) for swap in (2, 0, -1)]
+    assert list(map(host.unenforced_limits, limits)) == [("memswap_limit",), (), ()]
+    _file(tmp_path / swap_file)
+    assert list(map(host.unenforced_limits, limits)) == [(), (), ()]
