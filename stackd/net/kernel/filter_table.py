@@ -5,6 +5,7 @@ Set elements are changed in place. Replacing the whole table could let a packet 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -97,9 +98,14 @@ class FilterTable:
 
     def _list(self) -> list[str]:
         try:
-            return sorted(self.run(f"list table {self._table}").replace(",", " ").split())
+            return sorted(without_expiring(self.run(f"list table {self._table}")).replace(",", " ").split())
         except NftFailed:
             return []  # the table doesn't exist
+
+
+def without_expiring(listing: str) -> str:
+    """Return a table's listing without the set elements that packets have added, and their number. They are no drift."""
+    return re.sub(r"\s*elements = \{[^}]*? expires [^}]*\}|\s*# count \d+", "", listing)
 
 
 def render_table(table: str, wanted: Filter) -> str:

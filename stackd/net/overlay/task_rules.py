@@ -10,6 +10,7 @@ from functools import partial
 from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces, refusals
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
+from stackd.net.kernel.filter_table import without_expiring
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay import load_balancer
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
@@ -132,7 +133,7 @@ class TaskRules:
 
     def _listing(self) -> str:
         try:
-            return self._run(f"list table {load_balancer.TABLE}")
+            return without_expiring(self._run(f"list table {load_balancer.TABLE}"))
         except NftFailed:
             return ""  # the table was deleted or never loaded
 
