@@ -105,7 +105,7 @@ def kept_connections() -> dict[str, Any]:
     task, client = KeepAliveServer(), HTTPConnection("127.0.0.1", 8080, timeout=5)
     until(lambda: get("http://kept.test:8080/", "-w", "%{http_code}") == "204", "the proxy has found the task")
     for _ in range(REQUESTS):
-        client.request("POST", "/", headers={"Host": "kept.test"})
+        client.request("GET", "/", headers={"Host": "kept.test"})
         client.getresponse().read()
     until(lambda: len(task.closed_by) == task.connections, "no connection is left")
     return {"are_reused": task.connections < REQUESTS, "closed_by": sorted(set(task.closed_by))}

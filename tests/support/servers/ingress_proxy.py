@@ -144,7 +144,8 @@ class ProxyUnderTest:
         self.folder, self._stack, self._namespace = folder, stack, folder / "namespace"
         namespaces.make(self._namespace)
         stack.callback(namespaces.remove, self._namespace)
-        self.enter = ("nsenter", f"--net={self._namespace}")
+        # Tests set that variable for HAProxy, whose libraries may not fit the clients.
+        self.enter = ("env", "-u", "LD_LIBRARY_PATH", "nsenter", f"--net={self._namespace}")
         subprocess.run([*self.enter, "ip", "link", "set", "lo", "up"], check=True)
         self.task, self.auth = self.start_task(TASK.address), self.start_task(TASK.address, AUTH_PORT, AuthHandler)
         self.reconciler = IngressReconciler(FakeIngressHost(folder), folder / "access.log")

@@ -14,6 +14,8 @@ class RejectingProxy(HaproxyRuntime):
     routes = ""
 
     def _send(self, command: str) -> str:
+        if command == "show info":
+            return "Version: 3.0.11"
         if command.startswith("show"):
             return self.routes if command.endswith("routes.map") else ""
         added = [one.split(maxsplit=3)[3] for one in command.split("; ") if "routes.map" in one]
