@@ -41,6 +41,7 @@ _SECTIONS = {
     "shares_data": "x-stackd.volumes.shared",
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",
+    "holds_connections": "x-stackd.hold_connections",
     "pin_image": "x-stackd.pin_image",
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "max_crashes": "x-stackd.update.max_crashes",

@@ -97,6 +97,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         logs_and_caches=_optional(LogsAndCaches, extension.logs_and_caches),
         members=_optional(Membership, extension.members),
         shares_data=bool(extension.shared),
+        holds_connections=extension.hold_connections is not False,
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),

@@ -266,6 +266,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     corrections: tuple[str, ...] = ()
     """Not a key of the file: see `ServiceSpec.corrections`."""
     wait_for_ports: bool | None = None
+    hold_connections: bool | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -144,6 +144,7 @@ def _extension(section: Extension) -> dict[str, Any]:
     keys = {
         "executor": section.executor,
         "fence": section.fence,
+        "hold_connections": section.hold_connections,
         "pin_image": section.pin_image,
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),

@@ -28,6 +28,11 @@ def requests_wait(view: View, service: Service) -> bool:
     return any(_is_expected(view, service, slot, task) for slot in slots_of(view, service).values() for task in slot.live)
 
 
+def connections_wait(view: View, service: Service) -> bool:
+    """Return True if new TCP connections to a service's virtual IPs and published ports wait, like its requests."""
+    return service.settings.holds_connections and requests_wait(view, service)
+
+
 def serves(view: View, task: Task) -> bool:
     """Return True if a task takes traffic on all the ports that it must serve."""
     return takes_traffic(view, task) and not view.status_of(task.id).missing_ports

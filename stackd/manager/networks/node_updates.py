@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.slots.request_waits import connections_wait
 from stackd.engine.state.limited_access import limited_deployers
 from stackd.engine.state.model import AttachedContainer, Network, Service, Stack, User
 from stackd.engine.state.networks import has_managed_addresses
@@ -60,7 +61,7 @@ class NetworkDirectory:
         self._view = view
         self._faults = faults or FaultLog(strict=True)
         self.endpoints = ClusterEndpoints(view, self._faults)
-        self._waiting = WaitingServices(view, self._faults)
+        self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._networks: dict[NetworkId, DesiredNetwork] = {}
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
         self._networks_by_service: dict[ServiceId, frozenset[NetworkId]] = {}

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
+from stackd.engine.slots.request_waits import connections_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
@@ -49,7 +50,7 @@ class MeshPorts:
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
         self._services: dict[PortKey, str] = {}
         self._senders = VxlanSenders()
-        self._waiting = WaitingServices(view, self._faults)
+        self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._waiting_ports = self._find_waiting_ports()
         for status in view.node_statuses.values():
             self._update_node(status.id)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from stackd.base.ids import ServiceId, TaskId
 from stackd.engine.slots.request_waits import requests_wait, serves
 from stackd.engine.state.model import Service, Task
@@ -13,9 +15,10 @@ from stackd.manager.core.faults import FaultLog, Work
 
 
 class WaitingServices:
-    """Keeps `ids` up to date from applied log entries."""
+    """Keeps `ids` up to date from applied log entries. `rule` is `requests_wait` or `connections_wait`."""
 
-    def __init__(self, view: View, faults: FaultLog) -> None:
+    def __init__(self, view: View, faults: FaultLog, rule: Callable[[View, Service], bool] = requests_wait) -> None:
+        self._rule = rule
         self._view = view
         self._faults = faults
         self._serving: dict[ServiceId, TaskId] = {}
@@ -43,4 +46,4 @@ class WaitingServices:
         if (service := self._view.services.get(id)) is None:
             return False
         work = Work("dispatcher", f"decide whether the clients of {service.name} wait", service.name, (Service, id))
-        return self._faults.attempt(work, lambda: requests_wait(self._view, service), lambda _: False)
+        return self._faults.attempt(work, lambda: self._rule(self._view, service), lambda _: False)

@@ -81,6 +81,7 @@ def _common(fields: Fields) -> Extension:
     return Extension(
         executor=fields.read("executor", lambda field: field.choice(EXECUTORS), ""),
         fence=fields.read("fence", Value.boolean, None),
+        hold_connections=fields.read("hold_connections", Value.boolean, None),
         pin_image=fields.read("pin_image", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),

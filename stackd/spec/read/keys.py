@@ -141,7 +141,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket"
+    "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket"
     " defaults dialect env_file rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
@@ -151,7 +151,7 @@ STACK_EXTENSION = _keys(
 )
 
 SERVICE_EXTENSION = _keys(
-    "executor fence unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
+    "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
     " backup confirm route",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,

@@ -216,6 +216,8 @@ class ServiceSettings(Record):
     """With None, a group always makes members, and a slot template does so if there is data (`engine.state.groups`)."""
     wait_for_ports: Annotated[bool | None, since(9)] = None
     """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen."""
+    holds_connections: Annotated[bool, since(9)] = True
+    """New TCP connections wait while the next task is on its way. Otherwise they are refused at once."""
 
     @property
     def ignores_ports(self) -> bool:

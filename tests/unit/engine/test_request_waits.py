@@ -3,14 +3,16 @@
 from itertools import groupby
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import RollbackService, ScaleService
 from stackd.engine.slots.request_waits import requests_wait, serves
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.core.faults import FaultLog
+from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.manager.networks.waiting_services import WaitingServices
-from stackd.spec.stack import FailureAction, RestartPolicy
+from stackd.spec.stack import FailureAction, Port, RestartPolicy
 from tests.support.builders.engine import a_spec
 from tests.unit.engine.test_broken_releases import ONE_PER_NODE, START_FIRST, Shop
 
@@ -96,3 +98,20 @@ def test_clients_are_refused_if_no_task_comes_in_time(end):
     end(shop)
     shop.wait()
     assert shop.phases()[-1] == REFUSED
+
+
+def test_service_stops_holding_connections_during_a_release_while_its_requests_still_wait():
+    shop = Shop(1, level=9, spec=a_spec(ports=(Port(target=80, published=8080),)))
+    shop.release("hung", rounds=10)
+    mesh = MeshPorts(shop.view)
+    assert mesh.message("").waiting == (8080,)
+
+    known = len(shop.history)
+    tasks = {task.id for task in shop.tasks()}
+    shop.wanted = replace(shop.wanted, holds_connections=False)
+    shop.release("hung", rounds=1)
+    for changes in shop.history[known:]:
+        mesh.notice(changes)
+    assert mesh.message("").waiting == ()
+    assert requests_wait(shop.view, shop.service())
+    assert {task.id for task in shop.tasks()} == tasks
