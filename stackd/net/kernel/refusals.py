@@ -35,10 +35,10 @@ def _hold_chain() -> str:
     attempts = f"typeof tcp ackseq; size {MAX_ATTEMPTS}; flags dynamic, timeout"
     return f"""\
     set seen {{ {attempts}; timeout {_REMEMBERED_SECONDS}s; }}
-    set held {{ {attempts}; timeout {WAIT_SECONDS}s; }}
+    set recent {{ {attempts}; timeout {WAIT_SECONDS}s; }}
     chain hold {{
-        tcp ackseq != @seen add @seen {{ tcp ackseq }} add @held {{ tcp ackseq }}
-        tcp ackseq @held drop
+        tcp ackseq != @seen add @seen {{ tcp ackseq }} add @recent {{ tcp ackseq }}
+        tcp ackseq @recent drop
     }}
 """
 
@@ -77,5 +77,5 @@ def render_vip_update(table: str, before: Collection[str], after: Collection[str
         commands.append(f"add rule {chain} {family} saddr {address} {_REFUSAL} goto hold")
     if not after:
         commands += [f"delete chain {chain}", f"flush chain {table} hold", f"delete chain {table} hold"]
-        commands += [f"delete set {table} seen", f"delete set {table} held"]
+        commands += [f"delete set {table} seen", f"delete set {table} recent"]
     return "".join(f"{command}\n" for command in commands)
