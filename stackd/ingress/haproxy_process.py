@@ -25,7 +25,7 @@ from stackd.ingress import haproxy_config as config
 from stackd.ingress.access_log import open_access_log, rotate_access_log
 from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificate_file
 from stackd.ingress.haproxy_tables import Tables
-from stackd.ingress.linger import without_linger
+from stackd.ingress.ignored_calls import with_ignored_calls
 from stackd.util import syscalls
 
 log = logging.getLogger(__name__)
@@ -158,7 +158,7 @@ def start_proxy(
                 cwd="/",
             )
 
-        child: subprocess.Popen[bytes] = inside(lambda: without_linger(spawn))
+        child: subprocess.Popen[bytes] = inside(lambda: with_ignored_calls(spawn, descriptors.access_log))
         _await_start(child, folder)
         path.replace(folder / _CONFIG)
     return child

@@ -14,6 +14,7 @@ import pytest
 
 from stackd.base.ids import TaskId
 from stackd.ingress import haproxy_config
+from stackd.ingress.access_log import rotate_access_log
 from stackd.ingress.desired_state import RouteBackend
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.ingress.traffic import Counts, add_counts
@@ -90,6 +91,11 @@ def test_responses_are_counted_by_route_and_task_and_logged_if_the_access_log_is
     line = json.loads(log.read_text())
     wanted = {"client": "127.0.0.9", "method": "GET", "host": "a.test", "path": '/x"y', "status": 200, "task": TASK.task}
     assert {name: line[name] for name in wanted} == wanted
+
+    rotate_access_log(log, max_bytes=0)
+    proxy.get("a.test/after-rotation")
+    until(log.read_text)
+    assert json.loads(log.read_text())["path"] == "/after-rotation"
 
 
 def test_changing_the_header_size_limit_replaces_haproxy_without_losing_a_request(proxy: ProxyUnderTest) -> None:
