@@ -31,7 +31,7 @@ def limit_problems(view: View) -> Iterator[ProblemView]:
             kind="limits",
             subject=subject,
             stack=stack,
-            what=f"limits are not enforced on {where}: {', '.join(limits)}",
+            what=f"limits of {subject} ({', '.join(limits)}) are not enforced on {where}",
             why="the kernel provides no cgroup support for them",
             effect=f"{subject} can use more than its file allows",
             next=f"run `stackd doctor` on {min(names)}, or remove these limits",

@@ -44,6 +44,6 @@ def test_only_the_limits_that_docker_has_dropped_are_reported(tmp_path: Path) ->
             assert applied.code == 0, applied.err
             (problem,) = (problem for problem in node.status().problems if problem.kind == "limits")
             assert problem.subject == "shop_web"
-            assert problem.what.endswith(": memory, memswap_limit")
+            assert "(memory, memswap_limit)" in problem.what
             assert problem.what in applied.out + applied.err
             assert "Docker cannot limit memory: tasks run without" in node.cli("doctor").out
