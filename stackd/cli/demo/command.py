@@ -78,7 +78,8 @@ def _checked(port: int) -> int:
 @contextmanager
 def _deployed_node(port: int, executor: str, docker_host: str) -> Iterator[DemoNode]:
     """Yield a node that runs the first commit. If `auto` chose a Docker Engine that can't run it, start again without."""
-    with temporary_node(port, ("--executor", executor, "--docker-host", docker_host)) as node:
+    engine = ("--docker-host", docker_host) if docker_host else ()
+    with temporary_node(port, ("--executor", executor, *engine)) as node:
         try:
             story.deploy_stacks(node, port)
         except RolloutFailed as error:
