@@ -44,7 +44,7 @@ class FolderKind(enum.Enum):
 
 
 class FoundFolder(NamedTuple):
-    """What a host has at a path. `real_path` is set if the path leads through a link."""
+    """The result of looking up a path on a host. `real_path` is set if the path leads through a link."""
 
     kind: FolderKind
     filesystem: Filesystem | None = None

@@ -280,7 +280,7 @@ class Volume(Record, tag="volume"):
     holds: Annotated[tuple[int, ...], since(8)] = ()
     """The tokens of the backups and moves that may pause or stop the member that uses it, which then counts as missing."""
     filesystem: Annotated[Filesystem | None, since(9)] = None
-    """Where a host folder's data was last seen."""
+    """The filesystem on which a host folder's data was last seen."""
 
     @property
     def lacks_disk(self) -> bool:

@@ -116,7 +116,7 @@ class Service(Record, tag="service"):
     served_at_stop: Annotated[tuple[str, ...], since(8)] = ()
     """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
     served_by_versions: Annotated[tuple[ServedAtStart, ...], since(9)] = ()
-    """What a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
+    """The ports that a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
 
     @property
     def key(self) -> str:
