@@ -56,9 +56,7 @@ def select_for_deployment(warnings: Iterable[Problem]) -> list[Problem]:
 
 
 def _needs_action(warning: Problem) -> bool:
-    """Return False for an unused definition, and for `build`: an image that is missing gets an error of its own."""
-    is_build = warning.code == "spec.key.ignored" and warning.key.endswith(".build")
-    return not is_build and warning.code != "spec.reference.unused"
+    return warning.code != "spec.reference.unused"
 
 
 def _folded(first: Problem, others: Sequence[Problem]) -> Problem:

@@ -8,10 +8,10 @@ def shown(text):
     return [warning.message for warning in select_for_deployment(load(text).warnings)]
 
 
-def test_unused_definitions_and_build_are_left_to_validate():
-    text = "services: {web: {image: web, build: ., mem_swappiness: 0}}\nvolumes: {old: {}}"
-    assert len(load(text).warnings) == 3
-    assert shown(text) == ["services.web.mem_swappiness has no effect in a stack"]
+def test_unused_definitions_are_left_to_validate_but_an_ignored_build_is_not():
+    text = "services: {web: {image: web, build: .}}\nvolumes: {old: {}}"
+    assert len(load(text).warnings) == 2
+    assert shown(text) == ["services.web.build has no effect in a stack"]
 
 
 def test_a_database_that_forgot_to_mount_its_volume_is_still_reported():
