@@ -28,7 +28,16 @@ _RUN_BY_UNITS = frozenset({"daemon", "stop-tasks"})
 _OPTIONAL_TEXT = frozenset(
     {"command", "options", "--args", "--entrypoint", "--env", "--hostname", "--workdir", "--health-cmd", "--isolation"}
     | {"--log-driver", "--template-driver", "--profile", "--reason", "--before", "--advertise-addr", "--docker-certs"}
-    | {"--username", "--token-file", "--ssh-key", "--known-hosts", "--hook-secret-file", "--ca", "--credentials"}
+    | {
+        "--username",
+        "--token-file",
+        "--ssh-key",
+        "--known-hosts",
+        "--hook-secret-file",
+        "--ca",
+        "--credentials",
+        "--docker-host",
+    }
 )
 """The parameters that select nothing, so that an empty value only means "none", in any command."""
 

@@ -48,6 +48,7 @@ def test_empty_value_is_refused_before_any_request(stackd, line):
         "service update --env-add DEBUG= --user '' web",
         "source update ops --ref '' --path=",
         "swarm update --name ''",
+        "up --docker-host ''",
         "daemon --metrics-addr ''",
     ],
 )
