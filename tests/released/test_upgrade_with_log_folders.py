@@ -26,7 +26,7 @@ def test_upgrade_deploys_nothing_and_the_next_deployment_frees_the_folder(releas
             return sorted(copy["name"].rpartition("/")[2] for copy in copies if copy["pins_tasks"])
 
         def pids():
-            return [task.pid for name in ("home_web", "shop_web") for task in node.running_tasks(name)]
+            return [task.pid for name in ("home_web", "shop_web") for task in node.tasks(name)]
 
         node.program = release.program
         node.start().load_image(busybox_image(form=docker_archive, name="app:1"))
