@@ -6,6 +6,7 @@ A message has no countdown, because it is posted to the forge whenever it change
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -20,7 +21,7 @@ from stackd.engine.state.promotion import promotion_of, revisions_of
 from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.releases import Release
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import TrialState, Wait, WaitReason
+from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.promotion import promotion_view
@@ -137,13 +138,24 @@ class _Commit:
         if rolled_back := self._rolled_back(latest):
             return rolled_back
         found = deployment_result(self._view, latest)
-        if found.state is CommitState.CONVERGED and set(deployed.held).intersection(latest.held):
+        if found.state is CommitState.CONVERGED and deployed.held:
             found = deployment_result(self._view, deployed)
+        found = self._rollback_of_stack(deployed) or found
         if found.state is CommitState.ROLLING:
             return progress(self._view, self.stacks or latest.stacks)
         if found.state is CommitState.CONVERGED:
             return self._deferred(latest) or found
         return found
+
+    def _rollback_of_stack(self, own: Revision) -> Finding | None:
+        """Return the result of a stack that was rolled back while this commit was the source's newest."""
+        rollbacks = takewhile(lambda row: row.back_from or row.is_partial, self._later(own))
+        stacks = sorted({name for row in rollbacks for name in row.changed or ()})
+        for history in release_histories(self._view, stacks).values():
+            found = stack_result(self._view, history, own, as_it_runs=False)
+            if found.state is CommitState.ROLLED_BACK:
+                return found
+        return None
 
     def _of_stacks(self, own: Revision) -> Finding:
         """Combine the results of `stacks`, as the revision `own` has deployed them."""
@@ -161,6 +173,8 @@ class _Commit:
         is_released = any(one.label == self._commit for one in history)
         is_asked = bool(self._focus.stacks) and not self._focus.is_inherited
         found = stack_result(self._view, history, own, as_it_runs=is_asked or not is_released)
+        if found.state is CommitState.PAUSED and own.state is RevisionState.CONVERGED and not is_asked:
+            return CONVERGED  # a stopped service that the commit didn't change doesn't count
         if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):
             cause = f": {found.message}" if found.state in UNSUCCESSFUL else ""
             return found._replace(state=CommitState.ROLLED_BACK, message=f"a rollback has removed {name}{cause}", services=())
