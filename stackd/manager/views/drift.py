@@ -42,6 +42,20 @@ def has_left_definition(view: View, service: Service) -> bool:
     return True
 
 
+def has_returned_by_hand(view: View, stack: str) -> bool:
+    """Return True if manual changes have given every service of a held stack the definition that the hold keeps out."""
+    services = [service for service in view.services_of_stack(stack) if not (service.removing or service.one_off)]
+    if not any(service.override for service in services):
+        return False
+    release = requested_release(view, stack)
+    if release is None or (manifest := view.manifests.get(release.manifest)) is None:
+        return False
+    wanted = {view.full_service_name(stack, service.name): service for service in manifest.stack.services}
+    if wanted.keys() != {service.name for service in services}:
+        return False
+    return all(has_definition(view, service, wanted[service.name]) for service in services)
+
+
 def rollback_cause(view: View, service: Service) -> str:
     """Return the failure for which a service's latest change was rolled back, or "" if its stack was deployed again since."""
     rollback = current_rollback(view, service)

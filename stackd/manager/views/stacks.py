@@ -18,7 +18,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
-from stackd.manager.views.drift import has_left_definition, rollback_cause
+from stackd.manager.views.drift import has_left_definition, has_returned_by_hand, rollback_cause, stack_hold
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.restores import rehearsal_view
@@ -89,7 +89,7 @@ def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     """
     if any(has_left_definition(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
-    if (source := view.sources.get(stack.owner.source)) and any(hold.stack == stack.name for hold in source.held_stacks):
+    if stack_hold(view, stack.name) is not None and not has_returned_by_hand(view, stack.name):
         return "out-of-sync"
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
         # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
