@@ -12,6 +12,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
+from stackd.cli.core.errors import Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
@@ -50,11 +51,27 @@ def _reports(
     expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
     reverting = {(one.name, one.seen) for one in selected_sources(status, source) if one.reverts}
     may_revert = (lambda one: (one.source, one.commit) in reverting) if reverting else None
-    yield from rollout_reports(daemon, expectation, timeout, may_revert)
+    began_at = invocation.now()
+    try:
+        yield from rollout_reports(daemon, expectation, timeout, may_revert)
+    except Superseded:
+        if not _has_passed_gate(selected_sources(status, source), daemon.call(STATUS, Empty())):
+            raise
+        if timeout:
+            timeout = Duration(max(timeout - (invocation.now() - began_at), SECOND))
+        yield from _reports(daemon, invocation, source, earlier, timeout)
+        return
     awaited = {one.name: one.seen for one in status.sources}
     for one in selected_sources(daemon.call(STATUS, Empty()), source):
         if one.seen == awaited.get(one.name):  # a newer commit has a result of its own
             _raise_unless_converged(daemon, one)
+
+
+def _has_passed_gate(before: Sequence[SourceView], status: StatusView) -> bool:
+    """Return True if a commit that was waiting has been deployed since. It supersedes the repairs of its own sync."""
+    waiting = {(source.name, source.seen) for source in before if source.waits or source.awaits}
+    deployed = {(source.name, source.label) for source in status.sources if not (source.waits or source.awaits)}
+    return not waiting.isdisjoint(deployed)
 
 
 def _poll_images(daemon: Daemon, invocation: Invocation, source: str) -> PollResult:
