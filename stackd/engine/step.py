@@ -23,10 +23,10 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.commands.candidates import track_candidates
 from stackd.engine.admit.commands.handover import finish_handovers
+from stackd.engine.admit.commands.legacy_releases import store_implied_releases
 from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
 from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.commands.promotion import track_health
-from stackd.engine.admit.commands.releases import store_implied_releases
 from stackd.engine.admit.commands.revert import revert_failed
 from stackd.engine.admit.commands.update_order import apply_pending_version
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake

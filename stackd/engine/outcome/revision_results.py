@@ -14,9 +14,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.outcome.failure_evidence import evidence_of
+from stackd.engine.outcome.legacy_revisions import failed_service_name
 from stackd.engine.outcome.members import Member, Membership, judged_stacks, later_revision, members_of, redefined_stacks
 from stackd.engine.outcome.phases import phases_of
-from stackd.engine.outcome.revisions import FAILURES, failed_service_name, latest_revision
+from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft

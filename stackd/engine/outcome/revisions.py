@@ -7,10 +7,9 @@ from collections.abc import Iterable, Iterator
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.records import encode
-from stackd.engine.slots.health import service_health
-from stackd.engine.state.definitions import has_definition
+from stackd.engine.outcome.legacy_revisions import inherited_failure
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
+from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import revisions_in_promotion, revisions_of
@@ -100,47 +99,6 @@ def has_converged(view: View, source: str, label: str) -> bool:
     """Return True if the commit `label` of a GitOps source was ever deployed successfully, with all its services converged."""
     same = (row for row in view.revisions_in(RevisionState.CONVERGED) if (row.source, row.label) == (source, label))
     return any(inherited_failure(view, row) is None for row in same)
-
-
-def failed_service_name(revision: Revision) -> str:
-    """Return the name of the service that has failed a revision, or "". Below feature level 7, it is stored only as the prefix
-    of the message.
-    """
-    if revision.cause is not None:
-        return revision.cause.service
-    name, separator, _ = revision.message.partition(": ")
-    return name if separator and revision.state in FAILURES else ""
-
-
-def inherited_failure(view: View, revision: Revision) -> Revision | None:
-    """Return an earlier failed revision whose faulty service definition is still part of `revision`, or None.
-
-    Earlier releases judged a revision only by the services that it changed, so a commit that followed a failed migration could
-    be recorded as converged. A failure doesn't count if the definition is known to have run since.
-    """
-    if revision.covers_all_services:
-        return None
-    earlier = [row for row in view.revisions.values() if row.source == revision.source and row.created_at < revision.created_at]
-    converged = [revision, *(row for row in earlier if row.state is RevisionState.CONVERGED and not row.back_from)]
-    for failed in earlier:
-        name = failed_service_name(failed)
-        definition = _definition_in(view, failed, name) if name else None
-        if definition is None or definition != _definition_in(view, revision, name):
-            continue
-        service = view.service_named(name)
-        if service is None:
-            return failed
-        was_retried = any(row.created_at > failed.created_at and service.id in row.services for row in converged)
-        if not was_retried and not (has_definition(view, service, definition) and service_health(view, service).converged):
-            return failed
-    return None
-
-
-def _definition_in(view: View, revision: Revision, service: str) -> ServiceManifest | None:
-    """Return the stored definition that a revision has for the service with this full name, or None."""
-    stacks = (row.stack for row in filter(None, map(view.manifests.get, revision.manifests)))
-    candidates = ((stack, one) for stack in stacks if service.startswith(stack.name) for one in stack.services)
-    return next((one for stack, one in candidates if f"{stack.name}_{one.name}" == service), None)
 
 
 def needed_revisions(view: View) -> set[str]:

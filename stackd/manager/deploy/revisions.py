@@ -27,10 +27,10 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.forecast import forecast
+from stackd.engine.outcome.legacy_revisions import inherited_failure
 from stackd.engine.outcome.revisions import (
     can_restore,
     has_converged,
-    inherited_failure,
     last_good_revision,
     latest_revision,
     rejected_releases,

@@ -9,7 +9,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.data_operations import Checkpoint, ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.release_history import releases_with
+from stackd.engine.state.release_records import releases_with
 from stackd.engine.state.releases import Release
 from stackd.engine.state.stack_data import copies_in_use, stack_data
 from stackd.engine.state.status import Volume

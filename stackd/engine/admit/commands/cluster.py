@@ -11,8 +11,8 @@ from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.commands.dashboard_host import with_dashboard_host
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
-from stackd.engine.admit.commands.holds import hold_stacks_of_held_sources
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
+from stackd.engine.admit.commands.legacy_releases import hold_stacks_of_held_sources
 from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
 from stackd.engine.admit.policy.host_policy import update_allowlist

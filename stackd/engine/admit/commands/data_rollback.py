@@ -18,7 +18,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.release_history import releases_with
+from stackd.engine.state.release_records import releases_with
 from stackd.engine.state.releases import Release
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.stack_data import active_rollback, target_of, update_stack_data, uses_data

@@ -17,6 +17,7 @@ from stackd.engine.admit.commands.deployment_writer import DeploymentWriter
 from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
 from stackd.engine.admit.commands.history import existing_revision, record_revision
 from stackd.engine.admit.commands.holds import update_holds
+from stackd.engine.admit.commands.legacy_releases import rolled_back_before
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews
 from stackd.engine.admit.commands.services import existing_spec
 from stackd.engine.admit.commands.sources import check_source_may_deploy, record_approval
@@ -35,14 +36,12 @@ from stackd.engine.admit.policy.environments import check_environment
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.revision_results import has_rolled_back_service
-from stackd.engine.outcome.revisions import keep_manifests, latest_revision
+from stackd.engine.outcome.revisions import keep_manifests
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.model import Revision
 from stackd.engine.state.releases import RELEASES_LEVEL
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
@@ -88,7 +87,7 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
 
 def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     """Deploy a commit that has passed its source's gates, and end the holds that it makes obsolete."""
-    if draft.level < RELEASES_LEVEL and (held := _rolled_back_before(draft, given)) is not None:
+    if draft.level < RELEASES_LEVEL and (held := rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_source_may_deploy(draft, given)
     freed = update_holds(draft, given)
@@ -136,16 +135,6 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
     let_jobs_finish(draft, deployment.removed, deployment.protected)
     deployment.update_content_users()
     return deployment
-
-
-def _rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
-    """Return the record of a git source's latest deployment if it was rolled back and the automatic sync is trying the same
-    commit again. Only a user may retry that commit. From `RELEASES_LEVEL`, only the stack is held.
-    """
-    latest = latest_revision(view, given.source)
-    if latest is None or latest.label != given.label or not set(latest.left) <= set(given.left):
-        return None  # a stack that had to wait is still owed its change
-    return latest if has_rolled_back_service(view, latest) else None
 
 
 def _check_new(view: View, given: DeployRevision) -> None:

@@ -30,7 +30,8 @@ from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
-from stackd.engine.state.release_history import lacks_migrations, release_histories, releases_with
+from stackd.engine.state.release_history import lacks_migrations, release_histories
+from stackd.engine.state.release_records import releases_with
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.stack_data import record_drill_schedule, stack_data
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState

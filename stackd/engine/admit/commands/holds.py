@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
@@ -13,9 +11,8 @@ from stackd.engine.outcome.holds import holds_of, is_rejected
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
-from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.model import Source
 from stackd.engine.state.ownership import source_of
-from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import current_release, definition_of, release_histories
 from stackd.engine.state.releases import RELEASES_LEVEL, StackHold
 from stackd.engine.state.values import Hold
@@ -110,27 +107,3 @@ def without_hold_of(source: Source, commit: str) -> Source:
     if source.hold is None or source.hold.commit != commit:
         return source
     return replace(source, hold=None, held_stacks=tuple(hold for hold in source.held_stacks if hold.commit != commit))
-
-
-def hold_stacks_of_held_sources(draft: Draft) -> None:
-    """Extend each hold from below `RELEASES_LEVEL`, which names only a commit, to the stacks that its rollback has changed."""
-    for source in list(draft.sources.values()):
-        history = revisions_of(draft, source.name)
-        rejected = next((row for row in reversed(history) if not row.back_from), None)
-        if source.hold is not None and rejected is not None and rejected.manifests:
-            draft.put(replace(source, held_stacks=tuple(_holds_between(draft, source.hold, rejected, history[-1]))))
-
-
-def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revision) -> Iterable[StackHold]:
-    before, after = (dict(zip(row.stacks, row.manifests, strict=False)) for row in (rejected, restored))
-    changed = sorted(name for name in before | after if before.get(name) != after.get(name))
-    for name, history in release_histories(view, changed).items():
-        row = view.manifests.get(before.get(name, ""))
-        yield StackHold(
-            stack=name,
-            definition=_definition(view, row.stack if row is not None else None),
-            release=max((one.number for one in history if one.manifest == before.get(name)), default=0),
-            commit=hold.commit,
-            at=hold.at,
-            principal=hold.principal,
-        )

@@ -6,18 +6,17 @@ from collections.abc import Iterable, Sequence, Set
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.commands.stack_objects import objects_of
 from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
-from stackd.engine.outcome.revisions import keep_manifests, latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
-from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
-from stackd.engine.state.release_history import as_replaced, definition_of, next_release, release_histories
+from stackd.engine.state.manifest import StackManifest, manifest_of
+from stackd.engine.state.model import Revision, Stack
+from stackd.engine.state.release_history import definition_of, release_histories
+from stackd.engine.state.release_records import as_replaced, next_release
 from stackd.engine.state.releases import RELEASES_LEVEL, Release
 from stackd.engine.state.view import View
-from stackd.spec.stack import ExternalKind
 
 
 def record_releases(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str]) -> list[str]:
@@ -90,51 +89,6 @@ def forget_unrelated_releases(draft: Draft, stack: StackManifest, *, is_preview:
     history = draft.stored_releases(stack.name)
     if history and (is_preview or history[-1].source != stack.owner.source):
         _delete(draft, history)
-
-
-def store_implied_releases(draft: Draft) -> None:
-    """Store the releases of the stacks that have none yet, over as many log entries as that takes."""
-    if draft.level < RELEASES_LEVEL:
-        return
-    known = {release.stack for release in draft.releases.values()}
-    stacks = {row.name: row for row in draft.stacks.values() if row.name not in known}
-    for name, implied in release_histories(draft, stacks).items():
-        if not entry_has_space(draft):
-            return
-        _store(draft, history := implied or _running_release(draft, stacks[name]))
-        if history and not history[-1].has_worked:  # that may be another stack's result, so have it judged again
-            draft.unfilled.update((service.id, None) for service in draft.services_of_stack(name)[:1])
-
-
-def _running_release(draft: Draft, stack: Stack) -> list[Release]:
-    """Rebuild the release of a stack from what it runs, if its revision has lost its definitions."""
-    if (revision := draft.revisions.get(stack.revision)) is None:
-        return []
-    running = _running_manifest(draft, stack)
-    if not running.services or not (kept := keep_manifests(draft, [running])):
-        return []
-    release = next_release(draft, (), stack.name, kept[0], revision)
-    return [replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause)]
-
-
-def _running_manifest(view: View, stack: Stack) -> StackManifest:
-    def file(row: Config | Secret) -> FileManifest:
-        return FileManifest(name=row.name, digest=row.digest, labels=row.labels, template=row.template)
-
-    services = (row.submitted for row in view.services_of_stack(stack.name) if not row.removing)
-    objects = [row for kind in ExternalKind for row in objects_of(view, kind, stack.name) if not row.removing]
-    secrets = (row for row in objects if isinstance(row, Secret))
-    return StackManifest(
-        name=stack.name,
-        owner=stack.owner,
-        services=tuple(
-            ServiceManifest(name=row.name.removeprefix(f"{stack.name}_"), spec=row.spec, settings=row.settings)
-            for row in services
-        ),
-        networks=tuple(row.spec for row in objects if isinstance(row, Network)),
-        configs=tuple(file(row) for row in objects if isinstance(row, Config)),
-        secrets=tuple(replace(file(row), driver=row.driver, driver_options=row.driver_options) for row in secrets),
-    )
 
 
 def _store(draft: Draft, releases: Iterable[Release]) -> None:
