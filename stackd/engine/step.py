@@ -23,6 +23,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.commands.candidates import track_candidates
 from stackd.engine.admit.commands.handover import finish_handovers
+from stackd.engine.admit.commands.holds import free_recovered_groups
 from stackd.engine.admit.commands.legacy_releases import store_implied_releases
 from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
 from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
@@ -139,6 +140,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
+    run_stage("holds", partial(free_recovered_groups, draft))
     run_stage("health", partial(track_health, draft, dirty))
     run_stage("candidates", partial(track_candidates, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:

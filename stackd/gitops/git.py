@@ -201,6 +201,15 @@ class GitMirror:
         header = (await self._run("cat-file", "commit", commit)).partition(b"\n\n")[0]
         return [line[len("parent ") :].decode() for line in header.splitlines() if line.startswith(b"parent ")]
 
+    async def tree_id(self, wanted: str, commit: str) -> str:
+        """Return the ID of a commit's tree, or "" if it is neither in the mirror nor a recent commit of the ref `wanted`."""
+        if not _OBJECT_ID.fullmatch(commit):
+            return ""
+        if fetched := await self._run("log", "-1", "--ignore-missing", "--format=%T", commit, "--"):
+            return fetched.decode().strip()
+        lines = (await self._remote_log(wanted, MAX_HISTORY_DEPTH, "--format=%H %T")).decode().splitlines()
+        return dict(map(str.split, lines)).get(commit, "")
+
     async def parents(self, wanted: str) -> dict[str, list[str]]:
         """Return the parents of the last MAX_GRAPH_DEPTH commits of the remote ref `wanted`."""
         lines = (await self._remote_log(wanted, MAX_GRAPH_DEPTH, "--format=%H %P")).decode().splitlines()

@@ -205,7 +205,15 @@ class GitSource:
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
         entries = await self._git.tree(commit.id)
-        return self._snapshot_from(await asyncio.to_thread(self._read, entries), entries, commit)
+        snapshot = self._snapshot_from(await asyncio.to_thread(self._read, entries), entries, commit)
+        trees: dict[str, str] = {}
+
+        async def has_files_of(other: str) -> bool:
+            for missing in {commit.id, other} - trees.keys():  # a commit that waits is asked about at every poll
+                trees[missing] = await self._git.tree_id(self._wanted, missing)
+            return bool(trees[other]) and trees[other] == trees[commit.id]
+
+        return replace(snapshot, has_files_of=has_files_of)
 
     def _snapshot_from(self, reading: ReadResult, entries: Mapping[str, TreeEntry], commit: Commit) -> SourceSnapshot:
         warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))

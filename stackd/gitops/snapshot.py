@@ -48,6 +48,7 @@ class SourceSnapshot:
     - `settings`: the deploy settings from its `.stackd.yaml`.
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
     - `descends_from`: tells whether a given commit is among this one's recent ancestors. None for a directory.
+    - `has_files_of`: tells whether a given recent commit has exactly the same files. None for a directory.
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
@@ -88,6 +89,7 @@ class SourceSnapshot:
     keeps_drift: bool = False
     gate_state: object = None
     descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
+    has_files_of: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
 

@@ -47,6 +47,7 @@ from stackd.engine.admit.commands.data_rollback import (
 from stackd.engine.admit.commands.deploy import apply_stacks, deploy_commit, restore_stacks, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
 from stackd.engine.admit.commands.environment_keys import change_environment_key
+from stackd.engine.admit.commands.legacy_releases import store_implied_holds
 from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
 from stackd.engine.admit.commands.member_stops import end_holds, hold_copy
 from stackd.engine.admit.commands.membership import admit_node, leave_cluster, report_managers, update_node
@@ -67,6 +68,7 @@ from stackd.engine.admit.commands.services import force_update, rollback_service
 from stackd.engine.admit.commands.sign_ins import create_sign_in, revoke_sign_ins, use_sign_in
 from stackd.engine.admit.commands.sources import (
     approve_source,
+    free_stacks,
     put_source,
     remove_source,
     report_notifications,
@@ -99,6 +101,7 @@ from stackd.engine.admit.inputs import (
     DetachContainer,
     FinishRootRotation,
     ForceUpdate,
+    FreeStacks,
     FullPass,
     HoldCopy,
     Input,
@@ -194,6 +197,7 @@ from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.releases import GROUPS_LEVEL
 from stackd.engine.state.slot_volumes import expand_recorded_templates
 from stackd.engine.state.tag_lookups import ReportTagLookups
 from stackd.engine.update.canary import restart_observations
@@ -446,6 +450,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return put_source(draft, given)
         case RemoveSource():
             return remove_source(draft, given)
+        case FreeStacks():
+            return free_stacks(draft, given)
         case SuspendSource():
             return suspend_source(draft, given)
         case ApproveSource():
@@ -482,6 +488,8 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     reset_node_states(draft)
     restart_deadlines(draft)
     end_holds(draft)
+    if draft.level < GROUPS_LEVEL:
+        store_implied_holds(draft)
     expand_recorded_templates(draft)
     restart_observations(draft)
     stop_attached(draft, dirty)

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from stackd.base.ids import ManifestDigest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.commands.deploy import write_stacks
-from stackd.engine.admit.commands.holds import without_held_stacks
+from stackd.engine.admit.commands.holds import returning_stacks, without_held_stacks
 from stackd.engine.admit.commands.previews import check_previews
 from stackd.engine.admit.commands.stack_objects import listed_names, objects_of
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import Applied, DeployCommit
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.validation import validate
-from stackd.engine.state.definitions import has_drifted
+from stackd.engine.state.definitions import has_drifted, has_fallen_back
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, RowChange
 from stackd.engine.state.manifest import StackManifest, manifest_of
@@ -63,10 +63,12 @@ def _without_drifted_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:
         renewed.update(
             one.name for one in stack.secrets if (secret := draft.secrets.get(one.name)) and secret.digest != one.digest
         )
+    returning = returning_stacks(draft, given).difference(given.left)
     kept = {
         stack.name: digest
         for stack in given.stacks
         if given.keeps_drift or stack.name in failed
+        if stack.name not in returning
         if renewed.isdisjoint(one.name for one in stack.externals) and (digest := _digest_if_drifted(draft, given, stack))
     }
     return replace(
@@ -86,7 +88,12 @@ def _digest_if_drifted(view: View, given: DeployCommit, stack: StackManifest) ->
     release = current_release(view, stack.name)
     if release is None or (row := view.manifests.get(release.manifest)) is None:
         return _CHANGED
-    return row.digest if given.leaves(stack.name) or definition_of(view, row.stack) == definition_of(view, stack) else _CHANGED
+    if given.leaves(stack.name):
+        return row.digest
+    if definition_of(view, row.stack) != definition_of(view, stack):
+        return _CHANGED
+    is_retry = not release.has_worked and has_fallen_back(view, row.stack)
+    return _CHANGED if is_retry else row.digest
 
 
 def without_unchanged_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:

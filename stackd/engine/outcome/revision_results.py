@@ -221,6 +221,11 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None
             draft.put(replace(release, state=result.state, finished_at=draft.now, cause=result.cause))
         elif release.state is result.state and release.cause and result.cause and release.cause.kind is not result.cause.kind:
             draft.put(replace(release, cause=result.cause))
+        else:
+            continue
+        revision = draft.revisions.get(release.revision)
+        if result.cause is not None and revision is not None and revision.reverts and revision.groups:
+            draft.more[REVERTING] = None  # another group may have decided the revision's result
 
 
 def _failed_with_replaced(draft: Draft) -> set[str]:

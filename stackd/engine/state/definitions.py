@@ -43,6 +43,15 @@ def has_drifted(view: View, stack: StackManifest) -> bool:
     return any(row.override for row in services) or {row.name for row in services} != defined
 
 
+def has_fallen_back(view: View, stack: StackManifest) -> bool:
+    """Return True if a service of a deployed stack has left its definition by itself, so that deploying it is a retry."""
+    for wanted in stack.services:
+        service = view.service_named(f"{stack.name}_{wanted.name}")
+        if service is not None and not service.override and not has_definition(view, service, wanted):
+            return True
+    return False
+
+
 def as_running(view: View, stack: StackManifest) -> StackManifest:
     """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
     records this, so that it isn't judged by a release that no longer runs.

@@ -40,6 +40,14 @@ def current_release(view: View, stack: str) -> Release | None:
     return history[-1] if history else None
 
 
+def current_manifest(view: View, stack: str) -> StackManifest | None:
+    """Return the definition of a stack's current release, if it is stored."""
+    release = current_release(view, stack)
+    if release is None or (row := view.manifests.get(release.manifest)) is None:
+        return None
+    return row.stack
+
+
 def has_failed_release(view: View, stack: str) -> bool:
     """Return True if a stack's current release has ended without working, so that a manual change may be what keeps it up."""
     release = current_release(view, stack)

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import ManifestDigest, RevisionId
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.outcomes import Cause
-from stackd.engine.state.values import Principal, RevisionState
+from stackd.engine.state.values import SYSTEM, Principal, RevisionState
 
 RELEASES_LEVEL = 8
 """Feature level from which releases and holds of stacks are stored. Below it, releases are derived from the revisions."""
+
+GROUPS_LEVEL = 9
+"""Feature level from which every hold is stored, and stacks are reverted and freed by group."""
 
 
 class Release(Record, tag="release"):
@@ -60,6 +64,7 @@ class StackHold(Record):
     - `release`: the number of the rejected release, or 0 if there is none.
     - `commit`: the commit that was rolled back.
     - `fallbacks`: the versions to which services of that release have returned by their `failure_action`.
+    - `returns_with`: if it was reverted only because others of its group have failed, those stacks.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -71,3 +76,8 @@ class StackHold(Record):
     at: Instant
     principal: Principal
     fallbacks: tuple[ServiceManifest, ...] = ()
+    returns_with: Annotated[tuple[str, ...], since(GROUPS_LEVEL)] = ()
+
+    @property
+    def is_automatic(self) -> bool:
+        return self.principal == SYSTEM

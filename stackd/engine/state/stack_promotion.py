@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from stackd.base.time import Instant, after
 from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.stack_groups import linked_stacks, split_by_group
 from stackd.engine.state.values import PrincipalKind, RevisionState, TrialState
 from stackd.engine.state.view import View
 
@@ -49,19 +50,13 @@ def candidates_of(view: View, source: str) -> dict[str, Candidate]:
     return {row.stack: row for row in view.candidates.values() if row.source == source}
 
 
-def groups_of(candidates: Mapping[str, Candidate]) -> list[list[str]]:
-    """Divide all stacks into those that go together."""
-    groups: defaultdict[str, list[str]] = defaultdict(list)
-    for name, row in sorted(candidates.items()):
-        groups[row.group or name].append(name)
-    return list(groups.values())
+def groups_of(candidates: Mapping[str, Candidate]) -> dict[str, str]:
+    return {name: row.group for name, row in candidates.items()}
 
 
 def with_linked(candidates: Mapping[str, Candidate], stacks: Iterable[str]) -> set[str]:
     """Return `stacks` and all that go with them."""
-    given = set(stacks)
-    groups = {candidates[name].group for name in given & candidates.keys()} - {""}
-    return given | {name for name, row in candidates.items() if row.group in groups}
+    return linked_stacks(groups_of(candidates), stacks)
 
 
 def link(candidates: dict[str, Candidate], stacks: Iterable[str]) -> None:
@@ -131,7 +126,7 @@ def obstacles(
         return Obstacle(row.stack, TrialState.HEALTHY, f"must stay healthy on {source.after}", until)
 
     found: dict[str, Obstacle] = {}
-    for group in groups_of(candidates):
+    for group in split_by_group(groups_of(candidates), candidates):
         if own := [one for name in group if (one := own_obstacle(candidates[name])) is not None]:
             found |= dict.fromkeys(group, min(own, key=lambda one: (list(TrialState).index(one.state), -one.until)))
     return found

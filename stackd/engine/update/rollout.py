@@ -20,6 +20,7 @@ from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.canary import Canary
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.holds import hold_after_failure_action
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
@@ -183,6 +184,8 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     )
     restored = with_history(draft, service, present, restored)
     draft.put(restored, message)
+    if not keep_present:
+        hold_after_failure_action(draft, restored, draft.now)
     if not restored.iteration:
         start_rollout(draft, restored, RolloutState.ROLLBACK_STARTED, message, total=0, cause=cause)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.outcome.holds import is_rejected
+from stackd.engine.state.holds import is_rejected
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.release_history import current_release, definition_of
 from stackd.engine.state.view import View

@@ -13,8 +13,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RestoreStacks
-from stackd.engine.outcome.holds import hold_of
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.holds import hold_of
 from stackd.engine.state.release_history import definition_of, releases_of, restorable_manifest, rollback_targets
 from stackd.engine.state.releases import RELEASES_LEVEL, Release
 from stackd.engine.state.values import SYSTEM

@@ -13,13 +13,12 @@ from msgspec.structs import replace
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.base.waiting import LOSS_APPROVAL
-from stackd.engine.admit.commands.holds import without_hold_of
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply, ReportSource, StageContent, Violation
 from stackd.engine.admit.precondition import Precondition
-from stackd.engine.outcome.holds import is_rejected
 from stackd.engine.state.definitions import as_running
+from stackd.engine.state.holds import hold_of, is_rejected, without_hold_of
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
@@ -46,6 +45,7 @@ from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluste
 from stackd.manager.sources.cluster_file.losses import commit_losses
 from stackd.manager.sources.content_digests import commit_digest, stack_digest
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.manager.sources.empty_commits import repeated_commit
 from stackd.manager.sources.gates import Gates
 from stackd.manager.sources.global_losses import global_losses
 from stackd.manager.sources.image_waits import image_waits
@@ -240,7 +240,10 @@ class SourceDeployer:
         cluster, files = await self._draft_cluster(source, snapshot)
         specs = files.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
         fixed = promoted_digests(self._writer, source, snapshot.label)
-        drafts = self._draft_stacks(source, snapshot.label, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
+        repeats = await repeated_commit(self._writer.view, source, snapshot)
+        drafts = self._draft_stacks(
+            source, snapshot.label, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest, repeats=repeats
+        )
         if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
             return DeployResult(refusal)
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
@@ -257,8 +260,10 @@ class SourceDeployer:
             ignored_keys=drafts.ignored,
             environment=deploy_environment(view, specs, snapshot.settings.environment),
             content=self._content(source, snapshot),
+            repeats=repeats,
         )
-        found, verdict = deployable_part(self._writer.store.view, whole, prepared, self._gates(source, snapshot, changed, now))
+        gates = self._gates(source, snapshot, changed, now)
+        found, verdict = deployable_part(self._writer.store.view, whole, prepared, gates)
         waits = verdict.waits
         if verdict.report is not None and not self._is_dry_run:
             await self._writer.submit(verdict.report)
@@ -279,6 +284,7 @@ class SourceDeployer:
             prune=part.prune,
             promotes_stacks=snapshot.settings.promotes_stacks or snapshot.is_hotfix,
             promoted=verdict.promoted,
+            waited=gates.waited_stacks(),
             author=snapshot.author,
             subject=snapshot.subject,
             fetch_ns=snapshot.fetch_ns,
@@ -308,14 +314,21 @@ class SourceDeployer:
         decrypted: Sequence[StackSpec],
         *,
         keeps_images: bool = True,
+        repeats: str = "",
     ) -> StackDrafts:
         owners = (Owner(source=source, file=stack.file) for stack in stacks)
         prepared = self._preparer.prepare(zip(decrypted, owners, strict=True))
         group = f"plan of {source}" if self._is_dry_run else source
         view, row = self._writer.view, self._writer.view.sources.get(source)
 
-        def is_held(stack: StackManifest) -> bool:  # the plan of a held commit shows what resuming would do
-            return row is not None and is_rejected(view, without_hold_of(row, commit), stack)
+        def is_held(stack: StackManifest) -> bool:
+            """Return True if admission is sure to keep a stack out. The plan of a held commit shows what resuming would do."""
+            if row is None or (hold := hold_of(view, without_hold_of(row, commit), stack.name)) is None:
+                return False
+            if hold.commit == repeats or not is_rejected(view, row, stack):
+                return False
+            failed = (prepared[name].manifests[0] for name in hold.returns_with if name in prepared)
+            return not hold.returns_with or any(is_rejected(view, row, other) for other in failed)
 
         return StackDrafts(view, group, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images, is_held=is_held)
 

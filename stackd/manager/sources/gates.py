@@ -52,11 +52,16 @@ class Gates:
         for wait in images:
             self._images.setdefault(wait.stack, []).append(wait)
         status = view.source_statuses.get(source)
-        self._approved = {one.stack: one.definition for one in (status.waits if status else ()) if one.is_approved}
+        self._earlier_waits = status.waits if status else ()
+        self._approved = {wait.stack: wait.definition for wait in self._earlier_waits if wait.is_approved}
 
     @property
     def may_defer(self) -> bool:
         return bool(self._snapshot.settings.may_defer or self._images or self._offer) and not self._snapshot.is_hotfix
+
+    def waited_stacks(self) -> tuple[str, ...]:
+        """Return the stacks that were already waiting with the definitions that this commit has."""
+        return tuple(wait.stack for wait in self._earlier_waits if wait.definition == self._digest_of(wait.stack))
 
     def is_gated(self, stack: str) -> bool:
         """Return True if a change to a stack may have to wait."""

@@ -21,16 +21,16 @@ from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, Warning
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.base.waiting import APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
-from stackd.engine.admit.commands.holds import without_held_stacks, without_hold_of
+from stackd.engine.admit.commands.holds import without_held_stacks
 from stackd.engine.admit.commands.sources import HELD, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.forecast import forecast
-from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
+from stackd.engine.state.holds import holds_of, without_hold_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import promotable_commits, promotion_of

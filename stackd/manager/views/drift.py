@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.outcome.holds import hold_of
 from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.holds import hold_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.release_history import releases_of

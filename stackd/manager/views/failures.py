@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from stackd.api.views import ProblemView
 from stackd.base.waiting import NEW_COMMIT
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
+from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.release_history import current_release, releases_of

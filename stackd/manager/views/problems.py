@@ -20,12 +20,12 @@ from stackd.base.time import MINUTE, Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
-from stackd.engine.outcome.holds import hold_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.holds import hold_of
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of

@@ -11,13 +11,14 @@ from stackd.api.views import ProblemView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_STACK_ROLLBACK
-from stackd.engine.outcome.holds import hold_of, holds_of
+from stackd.engine.state.holds import hold_of, holds_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.release_history import release_images, releases_of
 from stackd.engine.state.releases import Release, StackHold
 from stackd.engine.state.stack_data import stack_data
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
+from stackd.manager.views.drift import rollback_cause
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.problems import ACT, COMMIT_DIGITS, KNOW
 from stackd.manager.views.restores import saved_view
@@ -86,7 +87,9 @@ def hold_problems(view: View) -> Iterator[ProblemView]:
     """Yield a problem for each held stack, unless that of its held source or of a rolled back service covers it."""
     for source in view.sources.values():
         for hold in holds_of(view, source):
-            if hold in source.held_stacks and (source.hold is None or source.hold.commit != hold.commit):
+            if hold.fallbacks and any(rollback_cause(view, service) for service in view.services_of_stack(hold.stack)):
+                continue
+            if source.hold is None or source.hold.commit != hold.commit:
                 yield _hold_problem(view, source, hold)
 
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
-from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
+from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus

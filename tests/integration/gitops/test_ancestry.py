@@ -24,3 +24,22 @@ def test_a_commit_descends_from_its_ancestors_and_not_from_what_a_reset_dropped(
             await source.close()
 
     assert asyncio.run(ask()) == [True, True, False, False]
+
+
+@pytest.mark.parametrize("has_polled", [True, False], ids=["from the mirror", "after a change of leader"])
+def test_an_empty_commit_has_the_files_of_its_parent_only(tmp_path, has_polled):
+    repository = Repository(tmp_path / "ops")
+    first, second = (repository.commit({"README": str(number)}) for number in range(2))
+
+    async def ask():
+        source = GitSource(GitLocation(url=str(repository.path), allow_local=True), home=tmp_path / "mirror", environment={})
+        try:
+            if has_polled:
+                await source.snapshot()
+            repository.git("commit", "--allow-empty", "--message", "retry")
+            snapshot = await source.snapshot()
+            return [await snapshot.has_files_of(commit) for commit in (second, first, "1" * 40, "a directory's digest")]
+        finally:
+            await source.close()
+
+    assert asyncio.run(ask()) == [True, False, False, False]

@@ -30,6 +30,9 @@ from stackd.spec.files import Packed
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.live_manager import at_once
 
+MESSAGE = "COMMIT_EDITMSG"
+"""A commit that changes only this file counts as empty."""
+
 
 class PlannedSource:
     """A source called `name`. `files` is its newest commit, and `branches` has the merged files of other refs."""
@@ -124,8 +127,13 @@ class PlannedSource:
 
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
+
+        async def has_files_of(other):
+            return self.commits[other] | {MESSAGE: ""} == files | {MESSAGE: ""}
+
         return replace(
             read(environment).snapshot(label),
+            has_files_of=has_files_of,
             stacks_of=lambda other: read(other).stacks,
             names_at=lambda path, other: read(other, path).snapshot(label).stack_names(),
         )

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any, get_args
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs
@@ -15,6 +16,7 @@ from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Source, SpecRow
+from stackd.engine.state.releases import StackHold
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import (
     BackupTarget,
@@ -80,6 +82,9 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.ApproveSource, {"name": "main", "commit": "abc"}
     yield inputs.SuspendSource, {"name": "main"}
     yield inputs.SuspendSource, {"name": "main", "resume": True}
+    hold = StackHold(stack="shop", definition="bad", release=1, commit="abc", at=START, principal=TEST_USER)
+    cluster.put(replace(cluster.view.sources.get("main"), held_stacks=(hold,)))
+    yield inputs.FreeStacks, {"source": "main", "stacks": ("shop",)}
     yield inputs.RemoveSource, {"name": "main"}
 
 

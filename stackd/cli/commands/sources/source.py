@@ -226,9 +226,16 @@ def suspend(invocation: Invocation, name: str, reason: str, until: Duration | No
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
-    """Resume syncing a source from its latest commit."""
+    """Resume syncing a source from its latest commit.
+
+    If the source isn't suspended, this retries the stacks that were rolled back, and names them.
+    """
     with invocation.daemon() as daemon:
-        _print_source(invocation, daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name)))
+        held = {stack for before in daemon.call(SOURCES, Empty()).items if before.name == name for stack in before.held_stacks}
+        resumed = daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name))
+    _print_source(invocation, resumed)
+    if retried := held.difference(resumed.held_stacks):
+        click.echo(f"Retrying what was rolled back in {', '.join(sorted(retried))}.", err=True)
 
 
 @source.command(epilog=example("stackd source notify infra"))

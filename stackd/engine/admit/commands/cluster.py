@@ -12,7 +12,7 @@ from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.commands.dashboard_host import with_dashboard_host
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
-from stackd.engine.admit.commands.legacy_releases import hold_stacks_of_held_sources
+from stackd.engine.admit.commands.legacy_releases import hold_stacks_of_held_sources, store_implied_holds
 from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
 from stackd.engine.admit.policy.host_policy import update_allowlist
@@ -29,7 +29,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.releases import RELEASES_LEVEL
+from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL
 from stackd.engine.state.slot_volumes import expand_recorded_templates
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
@@ -196,6 +196,8 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
         update_data_history(draft, tagged_since=draft.now)
     if present.feature_level < RELEASES_LEVEL <= given.level:
         hold_stacks_of_held_sources(draft)
+    if present.feature_level < GROUPS_LEVEL:
+        store_implied_holds(draft)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 

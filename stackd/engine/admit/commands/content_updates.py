@@ -16,7 +16,6 @@ from stackd.engine.admit.commands.services import change_service, existing_spec
 from stackd.engine.admit.inputs import Applied, UpdateFile
 from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.holds import keep_hold
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Network, SpecRow
@@ -73,7 +72,6 @@ def update_content_users(
                 draft.put(service)
         digest = _renewed_spec(draft, service.spec, contents)
         if digest != service.spec:
-            keep_hold(draft, service.stack)
             change_service(draft, dirty, service, digest, service.settings, principal=principal)
 
 

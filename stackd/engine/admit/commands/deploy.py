@@ -16,9 +16,10 @@ from stackd.base.time import after
 from stackd.engine.admit.commands.deployment_writer import DeploymentWriter
 from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
 from stackd.engine.admit.commands.history import existing_revision, record_revision
-from stackd.engine.admit.commands.holds import update_holds
+from stackd.engine.admit.commands.holds import end_holds_of_commit, hold_restored_stacks
 from stackd.engine.admit.commands.legacy_releases import rolled_back_before
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews
+from stackd.engine.admit.commands.releases import read_outgoing
 from stackd.engine.admit.commands.services import existing_spec
 from stackd.engine.admit.commands.sources import check_source_may_deploy, record_approval
 from stackd.engine.admit.commands.stack_objects import check_externals
@@ -90,7 +91,7 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     if draft.level < RELEASES_LEVEL and (held := rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_source_may_deploy(draft, given)
-    freed = update_holds(draft, given)
+    freed = end_holds_of_commit(draft, given)
     applied = _deploy(draft, dirty, given, freed)
     record_approval(draft, given)
     return applied
@@ -98,7 +99,7 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
 
 def restore_stacks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
     """Deploy earlier definitions, and keep their source from undoing that."""
-    freed = update_holds(draft, given)
+    freed = hold_restored_stacks(draft, given)
     return _deploy(draft, dirty, given, freed)
 
 
@@ -106,11 +107,12 @@ def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) 
     """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
     check_previews(draft, given)
     check_environment(draft, given)
+    outgoing = read_outgoing(draft, given)
     deployment = write_stacks(draft, dirty, given)
     if not deployment.touched and (present := existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
-    record_revision(draft, given, deployment.revision(), deployment.touched, freed)
+    record_revision(draft, given, deployment.revision(), deployment.touched, freed, outgoing)
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
 

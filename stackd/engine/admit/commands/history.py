@@ -7,15 +7,17 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest, RevisionId
-from stackd.engine.admit.commands.releases import record_releases, replaces_failed_release
+from stackd.engine.admit.commands.releases import Outgoing, record_releases, replaces_failed_release
 from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
 from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
-from stackd.engine.outcome.holds import holds_of
 from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.stack_groups import groups_after_push, split_by_group
+from stackd.engine.state.stack_promotion import candidates_of
 from stackd.engine.state.view import View
 
 
@@ -36,16 +38,31 @@ def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
 
 
-def record_revision(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], freed: Set[str]) -> None:
+def record_revision(
+    draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], freed: Set[str], outgoing: Outgoing
+) -> None:
     """Store the revision of a deployment that has `written` to some stacks, and `freed` some from their holds."""
     revision = _with_intent(draft, revision, given)
     revision = replace(revision, manifests=_keep_all_manifests(draft, given))
-    changed = {*record_releases(draft, given, revision, written), *(written & set(given.prune)), *freed}
+    changed = {*record_releases(draft, given, revision, written, outgoing), *(written & set(given.prune)), *freed}
     if not isinstance(given, DeployCommit):
         changed.update(written if given.source and not revision.is_partial else given.stack_names)
     if (revision.back_from or revision.is_partial) and (source := draft.sources.get(given.source)) is not None:
         revision = _with_other_stacks(draft, source, revision)
+    if isinstance(given, DeployCommit) and len(groups := _groups_of(draft, given, changed)) > 1:
+        revision = replace(revision, groups=groups)
     draft.put(replace(revision, changed=tuple(sorted(changed))))
+
+
+def _groups_of(view: View, commit: DeployCommit, changed: Set[str]) -> tuple[tuple[str, ...], ...]:
+    """Divide the stacks that a commit has changed into the groups in which they were promoted, or have waited."""
+    source = view.sources.get(commit.source)
+    status = view.source_statuses.get(commit.source)
+    groups = groups_after_push(status.waits if status else (), changed - set(commit.waited), commit.label)
+    if source is not None and commit.promoted is not None:
+        candidates = candidates_of(view, source.name).values()
+        groups |= {row.stack + source.suffix: row.group for row in candidates if row.group}
+    return split_by_group(groups, changed)
 
 
 def _with_intent(view: View, revision: Revision, given: DeployRevision) -> Revision:

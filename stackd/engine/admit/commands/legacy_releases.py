@@ -8,10 +8,12 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.commands.stack_objects import objects_of
 from stackd.engine.admit.inputs import DeployCommit
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.holds import hold_after_failure_action
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
 from stackd.engine.state.promotion import revisions_of
@@ -102,3 +104,11 @@ def rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
     if latest is None or latest.label != given.label or not set(latest.left) <= set(given.left):
         return None  # a stack that had to wait is still owed its change
     return latest if has_rolled_back_service(view, latest) else None
+
+
+def store_implied_holds(draft: Draft) -> None:
+    """Store the holds after `failure_action: rollback`, which a leader with version 1.2 only derives from the rollouts."""
+    for service in list(draft.services.values()):
+        rollback = current_rollback(draft, service)
+        if rollback is not None and not service.removing:
+            hold_after_failure_action(draft, service, rollback.started_at)

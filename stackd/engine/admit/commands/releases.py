@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Sequence, Set
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
-from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.definitions import has_definition, has_fallen_back
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.holds import end_failure_action_hold
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Stack
 from stackd.engine.state.release_history import definition_of, release_histories
@@ -19,9 +21,28 @@ from stackd.engine.state.releases import RELEASES_LEVEL, Release
 from stackd.engine.state.view import View
 
 
-def record_releases(draft: Draft, given: DeployRevision, revision: Revision, written: Set[str]) -> list[str]:
-    """Add a release to each stack whose definition a deployment has changed, and return their names. `written` has the stacks
-    in which it has changed anything, which includes undoing a manual change.
+class Outgoing(NamedTuple):
+    """What a deployment must know of its stacks before it writes them. `fallen_back` has those that it would retry."""
+
+    fallen_back: set[str]
+
+
+def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
+    outgoing = Outgoing(set())
+    for stack in differing_stacks(view, given, set()):
+        history = view.stored_releases(stack.name)
+        if not history or history[-1].replaced_at or given.leaves(stack.name):
+            continue
+        if not history[-1].has_worked and has_fallen_back(view, stack):
+            outgoing.fallen_back.add(stack.name)
+    return outgoing
+
+
+def record_releases(
+    draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], outgoing: Outgoing
+) -> list[str]:
+    """Add a release to each stack whose definition a deployment has changed or retried, and return their names. `written` has
+    the stacks in which it has changed anything, which includes undoing a manual change.
     """
     if draft.level < RELEASES_LEVEL:
         return []
@@ -32,14 +53,22 @@ def record_releases(draft: Draft, given: DeployRevision, revision: Revision, wri
     digests = dict(zip(revision.stacks, revision.manifests, strict=False))
     released = []
     for stack in stacks:
-        history, digest = histories[stack.name], digests.get(stack.name) or manifest_of(stack).digest
-        if history and not _is_new(draft, given, history[-1], stack, is_written=stack.name in written):
-            _store(draft, [*history[:-1], replace(history[-1], manifest=digest)] if digest in draft.manifests else history)
-            continue
-        released.append(stack.name)
-        if history or entry_has_space(draft):  # otherwise the revision implies it until the next log entry
-            release = next_release(draft, history, stack.name, digest, revision)
-            _store(draft, [*history[:-1], *(as_replaced(one, draft.now) for one in history[-1:]), release])
+        history = histories[stack.name]
+        digest = digests.get(stack.name) or manifest_of(stack).digest
+        may_retry = not isinstance(given, DeployCommit) or stack.name in outgoing.fallen_back
+        if not history:
+            released.append(stack.name)
+            if entry_has_space(draft):  # otherwise the revision implies it until the next log entry
+                history.append(next_release(draft, history, stack.name, digest, revision))
+        elif _is_new(draft, history[-1], stack, is_written=stack.name in written, may_retry=may_retry):
+            released.append(stack.name)
+            end_failure_action_hold(draft, history[-1].source, stack.name)
+            history[-1] = as_replaced(history[-1], draft.now)
+            history.append(next_release(draft, history, stack.name, digest, revision))
+        elif digest in draft.manifests:
+            history[-1] = replace(history[-1], manifest=digest)
+        for release in history:
+            draft.put(release)
     return released
 
 
@@ -47,7 +76,7 @@ def replaces_failed_release(view: View, given: DeployRevision) -> bool:
     """Return True if a deployment that writes nothing ends a failed release, as the old file does after a rollback."""
     histories = ((stack, view.stored_releases(stack.name)) for stack in given.stacks)
     failed = ((stack, history[-1]) for stack, history in histories if history and not history[-1].has_worked)
-    return any(_is_new(view, given, last, stack, is_written=False) for stack, last in failed)
+    return any(_is_new(view, last, stack, is_written=False, may_retry=False) for stack, last in failed)
 
 
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:
@@ -61,12 +90,12 @@ def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Seque
     return [stack for stack in given.stacks if stack.name in also or present.get(stack.name) != stack]
 
 
-def _is_new(view: View, given: DeployRevision, last: Release, stack: StackManifest, *, is_written: bool) -> bool:
-    """Return True if deploying `stack` begins a release after `last`. A user's retry does, and a repair of drift doesn't."""
+def _is_new(view: View, last: Release, stack: StackManifest, *, is_written: bool, may_retry: bool) -> bool:
+    """Return True if deploying `stack` begins a release after `last`. A retry does, and a repair of drift doesn't."""
     if last.replaced_at or (before := view.manifests.get(last.manifest)) is None:
         return is_written
     if before.stack == stack:
-        return is_written and not last.has_worked and not isinstance(given, DeployCommit)
+        return is_written and may_retry and not last.has_worked
     return is_written or not (_runs(view, before.stack) or definition_of(view, before.stack) == definition_of(view, stack))
 
 
@@ -78,6 +107,7 @@ def _runs(view: View, stack: StackManifest) -> bool:
 def end_releases(draft: Draft, stack: Stack) -> None:
     """End the last release of a removed stack. Nothing returns to a preview, whose volumes are deleted with it."""
     history = draft.stored_releases(stack.name)
+    end_failure_action_hold(draft, stack.owner.source, stack.name)
     if stack.preview is not None:
         _delete(draft, history)
     elif history:
@@ -89,11 +119,6 @@ def forget_unrelated_releases(draft: Draft, stack: StackManifest, *, is_preview:
     history = draft.stored_releases(stack.name)
     if history and (is_preview or history[-1].source != stack.owner.source):
         _delete(draft, history)
-
-
-def _store(draft: Draft, releases: Iterable[Release]) -> None:
-    for release in releases:
-        draft.put(release)
 
 
 def _delete(draft: Draft, releases: Sequence[Release]) -> None:

@@ -9,7 +9,6 @@ from stackd.engine.admit.commands.services import drop_service
 from stackd.engine.admit.commands.stack_objects import drop_objects_of
 from stackd.engine.admit.inputs import Applied, RemoveService, RemoveStack
 from stackd.engine.admit.refusal import check_not_owned, service_of, stack_of
-from stackd.engine.outcome.holds import keep_hold
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Stack
@@ -39,7 +38,6 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     service = service_of(draft, given.name)
     if service.one_off is None:  # no source defines a one-off command
         check_not_owned(draft, service.stack, override=given.override)
-    keep_hold(draft, service.stack)
     drop_service(draft, dirty, service, "removed manually")
     draft.event("service.removing", service.name, "removed manually", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)

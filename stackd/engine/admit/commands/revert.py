@@ -11,12 +11,14 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from stackd.base.time import MILLISECOND, after
 from stackd.engine.admit.commands.deploy import restore_stacks
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.blame import is_to_blame
+from stackd.engine.outcome.blame import blamed_stacks
+from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
-from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision
@@ -33,9 +35,13 @@ _NO_TARGET = "no earlier revision was deployed successfully"
 
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
-    """Undo every failed deployment that has automatic revert enabled, as far as nothing has replaced it."""
-    for failed in [row for state in FAILURES for row in draft.revisions_in(state) if row.reverts and not row.back_from]:
+    """Undo every failed group of stacks that has automatic revert enabled, as far as nothing has replaced it."""
+    for failed in list(_failed_groups(draft)):
         if not _is_in_effect(draft, failed):
+            continue
+        latest = latest_revision(draft, failed.source)
+        if failed.source and latest is not None and latest.back_from and latest.created_at == draft.now:
+            draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
             continue
         savepoint = draft.savepoint()
         try:
@@ -43,6 +49,29 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
         except Refusal as refusal:
             draft.rollback(savepoint)
             _emit_event_once(draft, failed, refusal.reply.message)
+
+
+def _failed_groups(view: View) -> Iterator[Revision]:
+    """Yield the failed revisions that are to be reverted. One that has several groups is narrowed to each that has failed."""
+    for revision in view.revisions.values():
+        if not revision.reverts or revision.back_from:
+            continue
+        if not revision.groups and revision.state in FAILURES:
+            yield revision
+        for group in revision.groups:
+            part = replace(revision, changed=group)
+            if (failure := _failure_of(view, part)) is not None:
+                yield replace(part, state=failure.state, finished_at=failure.finished_at)
+
+
+def _failure_of(view: View, part: Revision) -> Release | Revision | None:
+    """Return the record of a group's failure: that of a release, or of a service elsewhere that uses its config or secret."""
+    for history in _unreplaced(view, part).values():
+        if history[-1].revision == part.id and history[-1].state in FAILURES:
+            return history[-1]
+    if part.cause is None or (service := view.service_named(part.cause.service)) is None:
+        return None
+    return part if service.stack in affected_stacks(view, part) else None
 
 
 def _is_in_effect(view: View, failed: Revision) -> bool:
@@ -70,10 +99,12 @@ def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
 
 
 def _revert_deployment(view: View, failed: Revision) -> RestoreStacks:
-    command = _revert_source(view, failed) if failed.source and failed.changed is None else _revert_stacks(view, failed)
-    if failed.state is RevisionState.FAILED and not is_to_blame(view, failed, command.stacks):
+    is_below_releases = bool(failed.source) and failed.changed is None
+    command = _revert_source(view, failed) if is_below_releases else _revert_stacks(view, failed)
+    blamed = blamed_stacks(view, failed, command.stacks)
+    if failed.state is RevisionState.FAILED and not blamed:
         raise Refusal("revision.unrelated", "the failure does not come from a change since the last successful revision")
-    return command
+    return replace(command, failed=tuple(sorted(blamed.intersection(failed.changed or ()))))
 
 
 def _revert_stacks(view: View, failed: Revision) -> RestoreStacks:

@@ -15,7 +15,6 @@ from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.orchestrate.triggered_jobs import is_mid_run
-from stackd.engine.outcome.holds import keep_hold
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.job_attempts import is_protected, running_attempts
 from stackd.engine.slots.port_waits import find_port_wait, would_break_route
@@ -207,7 +206,6 @@ def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
     digest = spec_digest(spec)
     if digest not in draft.specs:
         draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
-    keep_hold(draft, service.stack)
     changed = change_service(draft, dirty, service, digest, service.settings, principal=given.principal)
     return Applied(changed=True, version=changed.version)
 
@@ -248,7 +246,6 @@ def _submit(
     the next sync undoes.
     """
     override = _is_owned(draft, service) or service.override
-    keep_hold(draft, service.stack)
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])
     return Applied(changed=True, version=changed.version)
@@ -257,7 +254,6 @@ def _submit(
 def _set_pending_version(draft: Draft, dirty: Dirty, service: Service, version: NextVersion, principal: Principal) -> Applied:
     """Queue a manual change that has to wait."""
     override = _is_owned(draft, service) or service.override
-    keep_hold(draft, service.stack)
     queued = msgspec.structs.replace(service, next=version, override=override, version=draft.next_version)
     draft.put(queued)
     dirty.mark([service.id])
@@ -274,7 +270,6 @@ def _is_owned(view: View, service: Service) -> bool:
 def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
-    keep_hold(draft, service.stack)
     if service.is_deployed_job and not given.interrupts:
         _cancel_updates_that_await(draft, dirty, service, given.principal)
     if service.next is not None:

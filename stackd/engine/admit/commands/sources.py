@@ -11,7 +11,6 @@ from stackd.base.time import Instant, after
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT
 from stackd.engine.admit.commands.candidates import forget_candidates
 from stackd.engine.admit.commands.environment_keys import unbind_removed
-from stackd.engine.admit.commands.holds import resumed, without_hold_of
 from stackd.engine.admit.commands.promotion import (
     check_may_skip,
     check_not_followed,
@@ -25,6 +24,7 @@ from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
     DeployCommit,
+    FreeStacks,
     PutSource,
     RemoveSource,
     ReportNotifications,
@@ -37,8 +37,10 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.holds import resumed, without_hold_of, without_holds
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.stack_groups import groups_after_push
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
@@ -199,6 +201,19 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
     suspension = Suspension(at=draft.now, principal=given.principal, reason=given.reason, until=until)
     draft.put(msgspec.structs.replace(source, suspension=suspension))
     draft.event("source.suspended", source.name, given.reason or "syncing suspended", principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def free_stacks(draft: Draft, given: FreeStacks) -> Applied:
+    """End the holds of the named stacks, and have their source submit its commit again."""
+    source = _source(draft, given.source)
+    check_not_suspended(source)
+    freed = {hold.stack for hold in source.held_stacks}.intersection(given.stacks)
+    if not freed:
+        return Applied(changed=False)
+    draft.put(msgspec.structs.replace(without_holds(source, freed), resumed_at=draft.now))
+    for stack in sorted(freed):
+        draft.event("source.resumed", source.name, f"stack {stack} is tried again", stack=stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -363,14 +378,19 @@ def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
 
 
 def _with_origins(given: ReportSource, earlier: tuple[Wait, ...], now: Instant) -> tuple[Wait, ...]:
-    """Return the reported waits, each with the time at which it began and the commit that brought its definition."""
-    began = {(one.stack, one.reason): one.since for one in earlier}
-    commits = {(one.stack, one.definition): one.commit for one in earlier if one.definition}
+    """Return the reported waits, each with the time at which it began, the commit that brought its definition and its group."""
+    began = {(wait.stack, wait.reason): wait.since for wait in earlier}
+    commits = {(wait.stack, wait.definition): wait.commit for wait in earlier if wait.definition}
+    arrived = {wait.stack for wait in given.waits if (wait.stack, wait.definition) not in commits}
+    groups = groups_after_push(earlier, arrived, given.seen)
     return tuple(
         msgspec.structs.replace(
-            one, since=began.get((one.stack, one.reason), now), commit=commits.get((one.stack, one.definition), given.seen)
+            wait,
+            since=began.get((wait.stack, wait.reason), now),
+            commit=commits.get((wait.stack, wait.definition), given.seen),
+            group=groups[wait.stack],
         )
-        for one in given.waits
+        for wait in given.waits
     )
 
 

@@ -44,7 +44,10 @@ def approve_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
     found, wanted = obstacles(draft, source, offer, rows, draft.now), with_linked(rows, named or pending)
     tolerated = TrialState.HEALTHY if given.at_once or named else None
     blocked = {name: found[name] for name in sorted(wanted) if name in found and found[name].state is not tolerated}
-    for name, obstacle in blocked.items() if named or (wanted == blocked.keys() and not source.needs_approval) else ():
+    approves_nothing = wanted == blocked.keys() and not source.needs_approval
+    if blocked and (named or approves_nothing):
+        name = min(blocked)
+        obstacle = blocked[name]
         hint = f"run `stackd sync {source.after} --wait`, or push a fix"
         if obstacle.state is TrialState.HOTFIX:
             hint = f"to replace the hotfix, add --stack {obstacle.stack}{source.suffix}"

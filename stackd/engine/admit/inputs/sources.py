@@ -52,6 +52,14 @@ class SuspendSource(Record):
     span_ns: Duration = Duration(0)
 
 
+class FreeStacks(Record):
+    """Command to end the holds on `stacks`, so that their source deploys them again, through its usual gates."""
+
+    source: str
+    stacks: tuple[str, ...]
+    principal: Principal
+
+
 class ReportSource(Record):
     """Report of the result of polling a GitOps source. A report with an error changes nothing but the source's status.
 

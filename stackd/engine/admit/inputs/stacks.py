@@ -95,6 +95,8 @@ class DeployCommit(DeployRevision):
     - `takes_volumes`: an admin adopts the stacks, so each gets the unused volumes with its name that another source has left.
     - `promoted`: if its source takes stacks one by one, those that it takes now, without their suffix.
     - `hotfix_by`: for a hotfix, the user who deploys it.
+    - `waited`: the stacks that were already waiting with these definitions, so that an earlier push has brought them.
+    - `repeats`: for an empty commit, the rolled back commit that has the same files.
 
     Admission fills in the rest:
 
@@ -112,6 +114,8 @@ class DeployCommit(DeployRevision):
     promotes_stacks: Annotated[bool, since(8)] = False
     promoted: tuple[str, ...] | None = None
     hotfix_by: Annotated[str, since(8)] = ""
+    waited: tuple[str, ...] = ()
+    repeats: str = ""
     held: Annotated[tuple[str, ...], since(8)] = ()
     drifted: tuple[str, ...] = ()
     all_stacks: dict[str, ManifestDigest] | None = None
@@ -130,11 +134,13 @@ class RestoreStacks(DeployRevision):
     - `back_from`: the commit that is rejected, or "" for the return to a rejected one.
     - `is_partial`: it concerns single stacks, and their source stays at its commit.
     - `data_rollback`: the ID of the rollback with data that this is a part of.
+    - `failed`: for an automatic revert, the stacks whose failure has caused it.
     """
 
     back_from: Annotated[str, since(2)] = ""
     is_partial: Annotated[bool, since(8)] = False
     data_rollback: Annotated[str, since(7)] = ""
+    failed: tuple[str, ...] = ()
 
     @property
     def is_rollback(self) -> bool:

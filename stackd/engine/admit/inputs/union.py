@@ -67,6 +67,7 @@ from stackd.engine.admit.inputs.services import (
 from stackd.engine.admit.inputs.sign_ins import SignInInput
 from stackd.engine.admit.inputs.sources import (
     ApproveSource,
+    FreeStacks,
     PutSource,
     RemoveSource,
     ReportNotifications,
@@ -121,6 +122,7 @@ Input = (
     | PutSource
     | RemoveSource
     | SuspendSource
+    | FreeStacks
     | ApproveSource
     | ReportSource
     | ReportNotifications

@@ -12,7 +12,7 @@ from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause
-from stackd.engine.state.releases import RELEASES_LEVEL, StackHold
+from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL, StackHold
 from stackd.engine.state.values import (
     SYSTEM,
     Approval,
@@ -141,6 +141,8 @@ class Revision(Record, tag="revision"):
     """A user has deployed the stacks that aren't `left` from a commit which the upstream hasn't tested."""
     drifted: Annotated[tuple[str, ...], since(RELEASES_LEVEL)] = ()
     """The stacks whose manual changes it has kept."""
+    groups: Annotated[tuple[tuple[str, ...], ...], since(GROUPS_LEVEL)] = ()
+    """The `changed` stacks by group (`stack_groups`), or () if they all go together."""
 
     @property
     def key(self) -> str:

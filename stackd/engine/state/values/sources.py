@@ -111,6 +111,8 @@ class Wait(Record):
     trial: Annotated[TrialState | None, since(8)] = None
     why: Annotated[str, since(8)] = ""
     """With `trial`, what keeps the stack from being promoted."""
+    group: Annotated[str, since(9)] = ""
+    """The same for the stacks that go together (`stack_groups`)."""
 
     @property
     def awaited(self) -> str:
