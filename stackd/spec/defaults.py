@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Sequence
+from enum import Enum
 
 from msgspec.structs import replace
 
@@ -71,6 +72,8 @@ def _filled(service: ServiceDocument, stack: StackDocument, *, as_compose: bool)
         return service
     if service.depends_on or len(stack.services) == 1:  # any other service may crash until a neighbour is up
         service = _with_extension(service, max_crashes=MAX_CRASHES)
+    if (written or as_compose) and _may_be_standby(meant):
+        service = _with_correction(service, "wait_for_ports", True)
     service = _as_member(service, stack, written)
     if written or service.extension.fence:
         return service
@@ -85,12 +88,20 @@ def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocume
     return replace(service, extension=replace(service.extension, **omitted))
 
 
-def _with_correction(service: ServiceDocument, name: str, value: LogsAndCaches | Membership) -> ServiceDocument:
+def _with_correction(service: ServiceDocument, name: str, value: str | bool) -> ServiceDocument:
     """Fill in an omitted key that stackd 1.2 didn't have, and note that, so that an upgrade alone deploys nothing."""
-    if getattr(service.extension, name):
+    if getattr(service.extension, name) != getattr(Extension(), name):
         return service
-    extension = replace(service.extension, corrections=(*service.extension.corrections, name), **{name: value.value})
+    written = value.value if isinstance(value, Enum) else value
+    extension = replace(service.extension, corrections=(*service.extension.corrections, name), **{name: written})
     return replace(service, extension=extension)
+
+
+def _may_be_standby(service: ServiceDocument) -> bool:
+    """Return True if a service with a writable mount would get a handover, which the line rules out."""
+    configs = filter(None, (service.deploy.update_config, service.deploy.rollback_config))
+    starts_first = any(config.order == UpdateOrder.START_FIRST for config in configs)
+    return starts_first and bool(service.ports) and not _has_route(service)
 
 
 def _is_log_or_cache(mount: MountDocument) -> bool:

@@ -37,6 +37,7 @@ from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary
 from stackd.engine.update.rollout import act_on_failure, describe_blocking_task, put_rollout
+from stackd.engine.update.standby import hand_over
 from stackd.spec.stack import FailureAction, RestartCondition
 
 RECOVERY_TIME = Duration(MINUTE)
@@ -68,7 +69,8 @@ def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited:
 def enforce_deadline(draft: Draft, service: Service) -> bool:
     """Take the failure action of an update that has missed its deadline, and return True then.
 
-    An update that goes on regardless, or whose task waits for its data, only fails its deployment.
+    An update that goes on regardless, or whose task waits for its data, only fails its deployment. A standby first gets
+    its handover, and another deadline.
     """
     rollout, due = active_rollout(draft, service), _update_deadline(draft, service)
     draft.wake(due, service.id)
@@ -77,6 +79,8 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
     rollout, config = put_rollout(draft, rollout, progress_at=draft.now), update_config_of(service, rollout)
     if has_excused_wait(draft, service) or is_restart_due(draft, service):
         return False
+    if unfinished_canary(draft, service) is None and hand_over(draft, service, rollout):
+        return True
     detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"
     new_tasks = (task for task in draft.tasks_of_service(service.id) if is_live(task) and task.spec == service.spec)
     lacks_ports = any(is_unreachable(draft, service, task) for task in new_tasks)
@@ -92,6 +96,8 @@ def _fail_update(draft: Draft, service: Service, rollout: Rollout, detail: str) 
         return
     draft.event("rollout.stalled", service.name, cause := f"no task was replaced for {detail}", stack=service.stack)
     action = update_config_of(service, rollout).failure_action
+    if action is FailureAction.CONTINUE and rollout.handovers:
+        action = FailureAction.PAUSE  # only a guess has stopped the old version, so it must return
     lacks_data = has_data_error(draft, service) or awaits_data_nodes(draft, service)
     if action is not FailureAction.CONTINUE and not lacks_data:
         act_on_failure(draft, service, rollout, action, cause)

@@ -28,7 +28,7 @@ def persistent_volumes(spec: TaskSpec) -> tuple[str, ...]:
 
 
 def _is_persistent(mount: Mount) -> bool:
-    if mount.type is not MountType.VOLUME or not mount.source or _is_per_task(mount):
+    if mount.type is not MountType.VOLUME or not mount.source or is_per_task(mount):
         return False
     return is_node_local(mount.driver, dict(mount.driver_options))
 
@@ -65,7 +65,7 @@ def host_folders(spec: TaskSpec) -> list[Mount]:
 
 def writable_folders(spec: TaskSpec) -> dict[str, Mount]:
     """Return the bind mounts that are data if their node finds a directory on its own disk there, by normalized path."""
-    mounts = (one for one in host_folders(spec) if not one.read_only and is_folder(one.source) and not _is_per_task(one))
+    mounts = (one for one in host_folders(spec) if not one.read_only and is_folder(one.source) and not is_per_task(one))
     by_path = {normalize_name(one.source): one for one in mounts}
     return {path: one for path, one in by_path.items() if path not in _SCRATCH_FOLDERS}
 
@@ -79,5 +79,5 @@ def kept_volume_name(service_id: str, service: str, slot: int, target: str) -> s
     return f"{service}.{slot}.{digest}"
 
 
-def _is_per_task(mount: Mount) -> bool:
+def is_per_task(mount: Mount) -> bool:
     return any(word in mount.source for word in _PER_TASK_FIELDS)

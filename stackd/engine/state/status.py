@@ -28,6 +28,7 @@ from stackd.engine.state.values import (
     SentNotification,
     SkippedCommit,
     SkippedFile,
+    StandbyHandover,
     Wait,
 )
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
@@ -200,6 +201,8 @@ class Rollout(Record, tag="rollout"):
     """The names of the missing members that it waits for. It has no deadline meanwhile."""
     lacked_ports: Annotated[bool, since(9)] = False
     """True if `cause` is that a new task didn't listen."""
+    handovers: Annotated[tuple[StandbyHandover, ...], since(9)] = ()
+    """The replicas that return to their old version if the update fails now."""
 
     @property
     def key(self) -> str:

@@ -70,6 +70,8 @@ def start_rollout(
         progress_at=draft.now,
         canary=canary,
     )
+    if previous is not None and previous.target == service.spec:  # it was resumed, or has got other settings
+        rollout = msgspec.structs.replace(rollout, handovers=previous.handovers)
     draft.put(rollout)
     _emit_event(draft, rollout)
     return rollout
@@ -87,7 +89,8 @@ def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Roll
         return rollout
     if rollout is not None and current and rollout.state in ACTIVE:
         return put_rollout(draft, rollout, total=rollout.total or todo + moving)
-    if todo:
+    awaits_standby = rollout is not None and bool(rollout.handovers) and rollout.target == service.spec
+    if todo or awaits_standby:
         return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=todo + moving)
     if rollout is not None and not current and rollout.completed_at == 0:
         message = "superseded by a change that replaces no tasks"

@@ -26,6 +26,7 @@ from stackd.engine.update.replicas import Phase, Replica, load_replicas, read_re
 from stackd.engine.update.rollout import open_rollout, put_rollout
 from stackd.engine.update.rollout_messages import describe_completion
 from stackd.engine.update.rule import allowance_of, may_take_over
+from stackd.engine.update.standby import settle_handovers
 from stackd.engine.update.turns import LOOKAHEAD_MAX, Turns
 from stackd.spec.stack import REPLICAS_MAX, UpdateOrder
 
@@ -35,6 +36,8 @@ def update(slots: SlotSet) -> None:
     draft, service = slots.draft, slots.service
     if service.iteration:
         return
+    if (last := draft.rollouts.get(service.id)) is not None and last.handovers:
+        settle_handovers(slots, last)
     rollout = current_rollout(draft, service)
     if rollout is not None and rollout.total and slots.scope is not None:
         batch = min(update_config_of(service, rollout).parallelism or REPLICAS_MAX, REPLICAS_MAX)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.base.ids import SpecDigest
 from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
 from stackd.engine.slots.start_ports import remember_start_ports
@@ -103,4 +104,10 @@ def earlier_version(service: Service, task: Task) -> PreviousSpec | None:
     """
     if task.spec == service.spec:
         return None
-    return next((one for one in (*service.outgoing, service.previous) if one is not None and one.spec == task.spec), None)
+    return version_with_spec(service, task.spec)
+
+
+def version_with_spec(service: Service, spec: SpecDigest) -> PreviousSpec | None:
+    """Return the earlier version that has a spec, if the service still keeps it."""
+    kept = filter(None, (*service.outgoing, service.previous))
+    return next((version for version in kept if version.spec == spec), None)

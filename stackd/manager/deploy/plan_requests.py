@@ -11,13 +11,17 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, format_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.routes import (
     has_ingress_node,
     ingress_ports,
     routes_of,
 )
+from stackd.engine.state.task_data import kept_volumes
 from stackd.engine.state.view import View
+from stackd.engine.update.standby import allows_handover, lockable_sources
+from stackd.spec.stack import UpdateOrder
 
 
 def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
@@ -33,7 +37,17 @@ def describe_readiness(view: View, service: Service, started: Sequence[Task]) ->
         condition = f"once it listens on one of {_format_places(secondary)}"
     if not (seconds := service.settings.update.progress_deadline_ns / SECOND):
         return condition
+    if _may_hand_over(view, service):
+        handover = f"if it listens nowhere after {seconds:g} s, the old task stops to free its locks"
+        return f"{condition}; {handover}, and restarts if the release fails"
     return f"{condition}; otherwise the release fails after {seconds:g} s"
+
+
+def _may_hand_over(view: View, service: Service) -> bool:
+    spec = spec_of(view, service.spec)
+    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not persistent_volumes(spec)
+    has_mount = bool(lockable_sources(spec) or kept_volumes(view, service, spec))
+    return starts_first and has_mount and allows_handover(view, service)
 
 
 def _format_places(ports: set[int]) -> str:

@@ -293,4 +293,6 @@ class ServiceSpec(Record):
             settings = replace(settings, logs_and_caches=None)
         if "members" in self.corrections:
             settings = replace(settings, members=None)
+        if "wait_for_ports" in self.corrections:
+            settings = replace(settings, wait_for_ports=None)
         return settings

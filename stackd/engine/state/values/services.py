@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from typing import Annotated
 
-from stackd.base.ids import NetworkId, SpecDigest, TaskId
+from stackd.base.ids import NetworkId, NodeId, RevisionId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
@@ -30,6 +30,15 @@ class ServedAtStart(Record):
 
     spec: SpecDigest
     names: tuple[str, ...]
+
+
+class StandbyHandover(Record):
+    """The stop, at the time `at`, of a slot's old task for a successor that doesn't listen yet (`update.standby`)."""
+
+    slot: tuple[int, NodeId]
+    spec: SpecDigest
+    revision: RevisionId
+    at: Instant
 
 
 class NextVersion(Record):

@@ -1,0 +1,118 @@
+"""Hands a replica over to a start-first task that may be waiting for its predecessor's lock (design/065).
+
+Each of the two waits for the other. So at the update's deadline the old task stops, and the new one gets a second deadline. If
+it fails before it has listened, the old version restarts.
+"""
+
+from __future__ import annotations
+
+from stackd.base.levels import field_level
+from stackd.engine.slots.members import members_of
+from stackd.engine.slots.readiness import is_ready, ready_at
+from stackd.engine.slots.restart_attempts import attempts_so_far
+from stackd.engine.slots.slot_set import SlotSet, task_name
+from stackd.engine.slots.slots import Slot, accepts_tasks, spec_of
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.host_policy import is_within
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import is_folder, is_per_task, writable_folders, writable_mounts
+from stackd.engine.state.routes import routers_of
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import PAUSED, StandbyHandover
+from stackd.engine.state.view import View
+from stackd.engine.update.replicas import read_replicas
+from stackd.engine.update.rollout import put_rollout
+from stackd.engine.update.rule import awaited_members
+from stackd.engine.update.versions import version_with_spec
+from stackd.spec.stack import TaskSpec
+
+_NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")
+"""Paths that files often mount without `:ro`, and that hold no lock."""
+
+
+def allows_handover(view: View, service: Service) -> bool:
+    """Return True unless a route or `wait_for_ports` promises that the old task serves until the new one listens."""
+    if view.cluster is None or view.cluster.feature_level < field_level(Rollout, "handovers"):
+        return False
+    return service.settings.wait_for_ports is None and not routers_of(view, service)
+
+
+def lockable_sources(spec: TaskSpec) -> set[str]:
+    """Return the host paths and volumes in which a task could hold a lock against its successor."""
+    sources = {mount.source for mount in writable_mounts(spec) if mount.source and not is_per_task(mount)}
+    return {source for source in sources if _may_hold_lock(source)}
+
+
+def _may_hold_lock(source: str) -> bool:
+    return not source.endswith(".sock") and not any(is_within(source, path) for path in _NEVER_LOCKED)
+
+
+def hand_over(draft: Draft, service: Service, rollout: Rollout) -> bool:
+    """Stop the old tasks whose successors may be standbys, and return True if there are any."""
+    if rollout.handovers or not allows_handover(draft, service):
+        return False
+    slots = SlotSet(draft, service, None)
+    holders: list[Task] = []
+    for replica in read_replicas(slots):
+        if replica.is_switching and replica.new is not None and _listens_nowhere(draft, replica.new):
+            holders += [old for old in replica.old if is_ready(draft, old) and _share_mount(draft, old, replica.new)]
+    if not holders or awaited_members(members_of(draft, service), holders):
+        return False
+    reason = "the new task listens nowhere, and may be waiting for a lock of the old one"
+    for old in holders:
+        slots.stop(old, reason)
+        draft.event("rollout.handover", task_name(service, old), f"stopping the old task: {reason}", stack=service.stack)
+    handovers = (StandbyHandover(slot=slot_key(old), spec=old.spec, revision=old.revision, at=draft.now) for old in holders)
+    put_rollout(draft, rollout, handovers=tuple(handovers))
+    return True
+
+
+def _listens_nowhere(view: View, task: Task) -> bool:
+    status = view.status_of(task.id)
+    return status.state is TaskState.STARTING and bool(status.missing_ports) and not status.listeners
+
+
+def _share_mount(view: View, old: Task, new: Task) -> bool:
+    """Return True if two tasks can write to the same files. On different nodes, these must not be on a node's own disk."""
+    sources = lockable_sources(spec_of(view, old.spec)) & lockable_sources(spec_of(view, new.spec))
+    local = {mount.name for mount in view.status_of(old.id).data}
+    if old.node_id != new.node_id:
+        folders = writable_folders(spec_of(view, old.spec))
+        on_file_server = {mount.source for path, mount in folders.items() if path not in local}
+        return any(source in on_file_server or not is_folder(source) for source in sources)
+    return bool(sources) or any(mount.name in local for mount in view.status_of(new.id).data)
+
+
+def settle_handovers(slots: SlotSet, rollout: Rollout) -> None:
+    """Forget the handovers after which the new task has listened. If the update has failed, undo the others."""
+    slots.include({handover.slot for handover in rollout.handovers})
+    pending = []
+    for handover in rollout.handovers:
+        slot = slots.get(handover.slot)
+        if slot is None or rollout.target != slots.service.spec:
+            continue
+        if any(ready_at(slots.draft, task) >= handover.at for task in slot.tasks):
+            continue
+        if rollout.state in PAUSED and rollout.cause:
+            _hand_back(slots, slot, handover)
+        elif not rollout.completed_at:
+            pending.append(handover)
+    put_rollout(slots.draft, rollout, handovers=tuple(pending))
+
+
+def _hand_back(slots: SlotSet, slot: Slot, handover: StandbyHandover) -> None:
+    """Restart a replica's old version. Its data is no obstacle, because the file lets both versions use it at once."""
+    draft = slots.draft
+    version = version_with_spec(slots.service, handover.spec)
+    if version is None or version.spec not in draft.specs or slot.latest.desired is TaskState.REMOVE:
+        return
+    earlier = slots.at_version(version, handover.revision)
+    if not accepts_tasks(draft, earlier.service, earlier.wanted.spec, slot.key):
+        return
+    reason = "the new task did not listen after the handover"
+    for task in slot.live:
+        slots.stop(task, reason)
+    restarts = attempts_so_far(draft, earlier.service, slot)
+    earlier.start(earlier.create_task(slot.key, reason, held=True, restarts=restarts), reason)
