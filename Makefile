@@ -35,7 +35,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo lint quick test test-system test-long test-current test-lowest test-targets test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo lint quick test test-system test-long test-current test-lowest test-targets test-untidy test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak explore age commits mutants mutants-quick release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 ##@ Get started
@@ -122,6 +122,9 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 
 test-vm: deb     ## test the package on two Debian 13 virtual machines (ARGS='-k apparmor'); needs root and QEMU
 	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 $(BIN)/pytest -v --timeout=0 --durations=10 tests/vm $(ARGS)
+
+test-untidy: $(STAMP)  ## compare how untidy stacks fare on earlier releases and on the checkout (ARGS='--stacks NAME')
+	$(BIN)/python -m tests.released.untidy $(ARGS)
 
 test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
 	tests/targets.sh

@@ -30,7 +30,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lowest, current, targets, explore, age, seeds, soak, faults, long, vm]
+        stage: [lowest, current, targets, explore, untidy, age, seeds, soak, faults, long, vm]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}

@@ -63,9 +63,12 @@ class Release:
         script = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
         return int(subprocess.run([self.python, "-I", "-c", script], stdout=subprocess.PIPE, check=True).stdout)
 
-    def script(self, module: str) -> tuple[str, ...]:
-        """Return the command that runs a module of the current tests against this release's stackd."""
-        runner = f"import runpy, sys; sys.path.append({str(PROJECT)!r}); runpy.run_module({module!r}, run_name='__main__')"
+    def script(self, module: str, *paths: str) -> tuple[str, ...]:
+        """Return the command that runs a module of the current tests against this release's stackd.
+
+        Packages that the release lacks are looked for in `paths`.
+        """
+        runner = f"import runpy, sys; sys.path += {[str(PROJECT), *paths]!r}; runpy.run_module({module!r}, run_name='__main__')"
         return (str(self.python), "-I", "-c", runner)
 
     def replay_command(self) -> tuple[str, ...]:

@@ -39,7 +39,7 @@ _USER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="operator
 
 @dataclass(frozen=True)
 class Program:
-    """What an image does: it opens `ports` on `address` after `load_seconds`, and `on_demand` once somebody asks for them.
+    """An image that opens `ports` on `address` after `load_seconds`, and `on_demand` once somebody asks for them.
 
     With `takes_lock`, it opens nothing while an earlier process of its service runs.
     """
@@ -138,9 +138,10 @@ class ProgramCluster:
         return await self.run(verb, "-f", str(self._file), *options)
 
     async def problems(self):
-        """Return the stack's problems, as `stackd status` lists them."""
+        """Return the problems that `stackd status` lists, except those of a node itself."""
         status = json.loads((await self.run("status", "-o", "json")).output)
-        return [problem for problem in status["problems"] if problem["stack"] == STACK]
+        nodes = {node.host.hostname for node in self.simulated.nodes}
+        return [problem for problem in status["problems"] if problem["subject"] not in nodes]
 
     def open_ports_on_demand(self):
         for process in self.processes():
