@@ -107,18 +107,19 @@ def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
     numbers = draft.memoized(_needed_numbers, {one.stack: (one.stack,) for one in old})
     held = {(hold.stack, hold.release) for source in draft.sources.values() for hold in source.held_stacks}
     with_secrets = {secret.stack for secret in draft.secrets.values() if secret.removing}  # a release tells whose they are
-    needed = [one.manifest for one in releases if not one.replaced_at or one.revision in whole]
+    needed = [digest for row in releases if not row.replaced_at or row.revision in whole for digest in row.manifests]
     by_age: dict[int, list[Release]] = defaultdict(list)
     for one in old:
         exists, age = one.stack in draft.stacks, max(numbers[one.stack]) - one.number
         has_use = exists or one.manifest in kept.manifests or (not age and one.stack in with_secrets)
         if (has_use and one.number in numbers[one.stack]) or (one.stack, one.number) in held:
-            needed.append(one.manifest)
+            needed.extend(one.manifests)
         else:
             by_age[age if exists else RELEASES_KEPT].append(one)
     kept.add(needed, is_needed=True, is_recent=False)
     for age, group in sorted(by_age.items()):
-        is_kept = kept.add((one.manifest for one in group), is_needed=False, is_recent=age < RELEASES_KEPT)
+        digests = (digest for release in group for digest in release.manifests)
+        is_kept = kept.add(digests, is_needed=False, is_recent=age < RELEASES_KEPT)
         for one in () if is_kept else group:
             if entry_has_space(draft):
                 draft.delete(Release, one.key)

@@ -10,10 +10,11 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from stackd.base.ids import ManifestDigest
 from stackd.engine.state.legacy_releases import implied_releases
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.release_records import content_of
-from stackd.engine.state.releases import Release
+from stackd.engine.state.releases import Release, Served
 from stackd.engine.state.values import Owner, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
@@ -54,18 +55,38 @@ def has_failed_release(view: View, stack: str) -> bool:
     return release is not None and not release.has_worked and release.state is not RevisionState.ROLLING
 
 
-def rollback_targets(view: View, history: Sequence[Release]) -> Iterator[Release]:
-    """Yield the releases to which repeated rollbacks of a stack return: those that worked, newest first, each content once.
-    Releases that an earlier rollback has passed over stay rejected.
-    """
-    if len(history) < 2:
+def served_before(history: Sequence[Release]) -> Iterator[tuple[Release, Served]]:
+    """Yield what has served before a stack's last release, newest first. What a rollback has passed over stays rejected."""
+    if not history:
         return
-    seen, limit = [content_of(view, history[-1].manifest), None], history[-1].number
-    for release in reversed(history):
+    limit = history[-1].restores or history[-1].number
+    for release in reversed(history[:-1]):
         if release.number > limit:
             continue
         limit = release.restores or limit
-        if release.has_worked and not release.is_undone and (content := content_of(view, release.manifest)) not in seen:
+        if not release.is_undone and (served := release.what_served) is not None:
+            yield release, served
+
+
+def revert_targets(view: View, history: Sequence[Release]) -> Iterator[tuple[Release, Served]]:
+    """Yield those of `served_before` to which the stack can return: they differ, and bring back nothing that never worked."""
+    if len(history) < 2:
+        return
+    present = content_of(view, history[-1].manifest)
+    for release, served in served_before(history):
+        content = content_of(view, served.manifest)
+        if content is None or content == present or release.number == history[-1].restores:
+            continue
+        unproven = (service for service in content.services if service.name in served.unproven)
+        if all(present is not None and service in present.services for service in unproven):
+            yield release, served
+
+
+def rollback_targets(view: View, history: Sequence[Release]) -> Iterator[Release]:
+    """Yield the releases to which repeated rollbacks of a stack return: those whose changes worked, each content once."""
+    seen = []
+    for release, served in revert_targets(view, history):
+        if served.is_target and (content := content_of(view, served.manifest)) not in seen:
             seen.append(content)
             yield release
 
@@ -73,7 +94,8 @@ def rollback_targets(view: View, history: Sequence[Release]) -> Iterator[Release
 def needed_releases(view: View, history: Sequence[Release]) -> list[Release]:
     """Return the releases that an existing stack never loses: the current one, the last that worked, and its next targets."""
     worked = [release for release in history[:-1] if release.has_worked]
-    return [*history[-1:], *worked[-TARGETS_KEPT:], *islice(rollback_targets(view, history), TARGETS_KEPT)]
+    last_served = [release for release, _ in islice(served_before(history), 1)]
+    return [*history[-1:], *last_served, *worked[-TARGETS_KEPT:], *islice(rollback_targets(view, history), TARGETS_KEPT)]
 
 
 def lacks_migrations(history: Sequence[Release], same: Sequence[Release]) -> bool:
@@ -83,16 +105,14 @@ def lacks_migrations(history: Sequence[Release], same: Sequence[Release]) -> boo
     return bool(undone) and not any(one in same or not one.restores for one in later)
 
 
-def restorable_manifest(view: View, target: Release, last: Release) -> StackManifest | None:
+def restorable_manifest(view: View, target: ManifestDigest, last: Release) -> StackManifest | None:
     """Return the definition that returns a stack from its `last` release to `target`. The stack stays with its source."""
-    if (row := view.manifests.get(target.manifest)) is None:
+    if (row := view.manifests.get(target)) is None:
         return None
-    stack = view.stacks.get(target.stack)
-    owner = (
-        stack.owner
-        if stack is not None
-        else replace(row.stack.owner, source=last.source if last.source in view.sources else "")
-    )
+    if (stack := view.stacks.get(last.stack)) is not None:
+        owner = stack.owner
+    else:
+        owner = replace(row.stack.owner, source=last.source if last.source in view.sources else "")
     return row.stack if row.stack.owner.source == owner.source else replace(row.stack, owner=owner)
 
 

@@ -25,16 +25,27 @@ def content_of(view: View, manifest: ManifestDigest) -> StackManifest | None:
 
 
 def releases_with(view: View, history: Sequence[Release], stack: StackManifest) -> list[Release]:
-    """Return the releases in `history` that have the content of `stack`, whichever source or file they came from."""
+    """Return the releases that define the content of `stack`, from any source or file, or else that served it."""
     content = replace(stack, owner=Owner())
-    return [one for one in history if content_of(view, one.manifest) == content]
+    defining = [release for release in history if content_of(view, release.manifest) == content]
+    return defining or releases_that_served(view, history, stack)
+
+
+def releases_that_served(view: View, history: Sequence[Release], stack: StackManifest) -> list[Release]:
+    content = replace(stack, owner=Owner())
+    return [release for release in history if release.served and content_of(view, release.served.manifest) == content]
+
+
+def restored_release(view: View, history: Sequence[Release], stack: StackManifest) -> Release | None:
+    """Return the release that a return to `stack` brings back: the last with that content, and if possible one that worked."""
+    same = releases_with(view, history, stack)
+    return max(same, key=lambda release: (release.is_target, release.has_worked, release.number), default=None)
 
 
 def next_release(view: View, history: Sequence[Release], stack: str, manifest: ManifestDigest, revision: Revision) -> Release:
     """Return the release that `revision` adds to a stack's `history`. A rollback keeps the commit of what it restores."""
     content = content_of(view, manifest) if revision.back_from or revision.is_partial else None
-    same = releases_with(view, history, content) if content is not None else []
-    earlier = max(same, key=lambda one: (one.has_worked, one.number), default=None)
+    earlier = restored_release(view, history, content) if content is not None else None
     origin = earlier or revision
     return Release(
         stack=stack,

@@ -19,6 +19,23 @@ GROUPS_LEVEL = 9
 """Feature level from which every hold is stored, and stacks are reverted and freed by group."""
 
 
+class Served(Record):
+    """The record of what worked of a stack when one of its releases was replaced (`outcome.served`).
+
+    - `manifest`: the stack with each service at its last version that worked. That is usually the release's own content.
+    - `is_target`: the release's own changes worked, so a user's rollback stops here.
+    - `unproven`: the services of which no version has worked. `manifest` has them as the release defines them.
+    - `crash_loops`: the services whose version in this release did nothing but crash.
+    """
+
+    needs_level: ClassVar[int] = 9
+
+    manifest: ManifestDigest
+    is_target: bool
+    unproven: tuple[str, ...] = ()
+    crash_loops: tuple[str, ...] = ()
+
+
 class Release(Record, tag="release"):
     """One definition of a stack, from its deployment until it was replaced. Releases of a stack are numbered from 1.
 
@@ -27,6 +44,7 @@ class Release(Record, tag="release"):
     - `state`, `finished_at`, `cause`: the result of this stack alone. Once converged, it stays so.
     - `restores`: for a rollback, the number of the release that brought its content; otherwise 0.
     - `is_undone`: a rollback with data has discarded what its migrations did.
+    - `served`: set when a deployment replaces it. Rollbacks and reverts read it through `what_served`.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -47,14 +65,44 @@ class Release(Record, tag="release"):
     cause: Cause | None = None
     restores: int = 0
     is_undone: bool = False
+    served: Annotated[Served | None, since(9)] = None
 
     @property
     def key(self) -> str:
         return f"{self.stack}/{self.number}"
 
     @property
+    def what_served(self) -> Served | None:
+        """Return what is known to have worked. Without a record, as below feature level 9, only convergence shows that."""
+        if self.served is None and self.state is RevisionState.CONVERGED:
+            return Served(manifest=self.manifest, is_target=True)
+        return self.served
+
+    @property
+    def is_target(self) -> bool:
+        served = self.what_served
+        return served is not None and served.is_target
+
+    @property
     def has_worked(self) -> bool:
+        """Return True if the stack has worked as a whole, as this release defines it."""
+        if self.served is not None and self.served.crash_loops:
+            return False
         return self.state is RevisionState.CONVERGED
+
+    @property
+    def rollback_manifest(self) -> ManifestDigest:
+        """Return the content that a rollback to this release deploys."""
+        if self.served is not None and self.served.is_target:
+            return self.served.manifest
+        return self.manifest
+
+    @property
+    def manifests(self) -> set[ManifestDigest]:
+        """Return the definitions that must be retained with this release."""
+        if self.served is None:
+            return {self.manifest}
+        return {self.manifest, self.served.manifest}
 
 
 class StackHold(Record):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
+from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
 from stackd.engine.slots.start_ports import remember_start_ports
@@ -21,11 +22,14 @@ from stackd.engine.state.view import View
 
 def has_worked(view: View, service: Service) -> bool:
     """Return True if the service's current spec has worked: a task has completed or has run for the monitor period, and an
-    unfinished update has left no replica behind or has passed its canary. This reads all tasks of the service.
+    unfinished update has left no replica behind or has passed its canary. A crash loop doesn't count. This reads all its tasks.
     """
     if service.has_worked or service.spec not in view.specs:
         return service.has_worked
-    wanted, tasks = DesiredSpec(view, service), view.tasks_of_service(service.id)
+    if has_only_crashed(view, service):
+        return False
+    wanted = DesiredSpec(view, service)
+    tasks = view.tasks_of_service(service.id)
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in (RolloutState.UPDATING, RolloutState.PAUSED):
         if rollout.target == service.spec and _has_passed_canary(rollout):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -12,10 +12,13 @@ from stackd.api.control.revisions import MIN_PREFIX_LENGTH, RollbackPreview, Rol
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.outcome.served import is_changed_since_release
 from stackd.engine.state.holds import hold_of
 from stackd.engine.state.release_history import definition_of, releases_of, restorable_manifest, rollback_targets
+from stackd.engine.state.release_records import content_of
 from stackd.engine.state.releases import RELEASES_LEVEL, Release
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
@@ -52,16 +55,13 @@ class ReleaseHandlers:
         """Return what a rollback would change. Raises its refusals."""
         view, (history, target, command) = self._writer.view, rollback
         changes, warnings = self._revisions.try_out(command, (target.stack,) if with_data else ())
-        if not target.has_worked:
-            why = target.cause.message if target.cause else target.state.replace("_", " ")
-            warnings = (f"release {target.number} of {target.stack} has never worked ({why})", *warnings)
         later = (one for one in reversed(history) if one.number > target.number and not one.restores)
         return RollbackPreview(
             target=release_view(view, history, target),
             latest=history[-1].key,
             changes=changes,
             skipped=tuple(release_view(view, history, one) for one in later),
-            warnings=warnings,
+            warnings=(*_target_warnings(view, rollback), *warnings),
             release=target.number,
         )
 
@@ -85,6 +85,8 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
         target = _find_release(stack, history, request.to)
     elif with_data and history and history[-1].restores:
         target = history[-1]  # only the data is left to restore
+    elif stack in view.stacks and not with_data and is_changed_since_release(view, history):
+        target = history[-1]
     elif stack in view.stacks and (found := next(rollback_targets(view, history), None)) is not None:
         target = found
     else:
@@ -96,11 +98,41 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
     return StackRollback(history, target, _command(view, history[-1], target))
 
 
+def _content_to_restore(view: View, target: Release) -> ManifestDigest:
+    """Return a release as it served or, if its source still asks for it, as that defines it."""
+    source = view.sources.get(target.source)
+    hold = hold_of(view, source, target.stack) if source is not None else None
+    if hold is not None and hold.release == target.number:
+        return target.manifest
+    return target.rollback_manifest
+
+
+def _target_warnings(view: View, rollback: StackRollback) -> Iterator[str]:
+    """Yield what is wrong with a rollback's target, how it differs from its files, and the crash loops that it passes over."""
+    history, target, command = rollback
+    name = f"release {target.number} of {target.stack}"
+    defined = content_of(view, target.manifest)
+    if defined is not None and (others := sorted({row.name for row in {*defined.services} ^ {*command.stacks[0].services}})):
+        yield f"{name} is restored as it last worked, which differs from its files in {', '.join(others)}"
+    elif not (target.has_worked or target.is_target):
+        why = target.cause.message if target.cause else target.state.replace("_", " ")
+        yield f"{name} has never worked ({_crash_loop(target) or why})"
+    for release in history:
+        if release.number > target.number and (why := _crash_loop(release)):
+            yield f"release {release.number} of {release.stack} is skipped: {why}"
+
+
+def _crash_loop(release: Release) -> str:
+    if release.served is None or not release.served.crash_loops:
+        return ""
+    return f"{', '.join(release.served.crash_loops)} only ever ran in a crash loop"
+
+
 def _command(view: View, last: Release, target: Release) -> RestoreStacks:
     """Build the command that gives a stack the release `target`. A return to what its source has is no rollback but a retry:
     its jobs run, and it is reverted if it fails.
     """
-    if (manifest := restorable_manifest(view, target, last)) is None:
+    if (manifest := restorable_manifest(view, _content_to_restore(view, target), last)) is None:
         message = f"cannot roll back {target.stack}: the definition of release {target.number} is not stored"
         raise Refused("revision.gone", message, hint=_list_hint(target.stack))
     source = view.sources.get(manifest.owner.source)

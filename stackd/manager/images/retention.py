@@ -59,7 +59,8 @@ def _rollback_targets(view: View) -> Iterator[ManifestDigest]:
     for revision in filter(None, (last_good_revision(view, source.name) for source in view.sources.values())):
         yield from revision.manifests
     for history in release_histories(view, (stack.name for stack in view.stacks.values())).values():
-        yield from (release.manifest for release in needed_releases(view, history))
+        for release in needed_releases(view, history):
+            yield from release.manifests
 
 
 def _image_names(view: View, specs: Iterable[SpecDigest]) -> set[str]:

@@ -76,7 +76,7 @@ def _is_overtaken(view: View, rollback: DataRollback) -> bool:
         return True
     if isinstance(target, Release):
         last = view.stored_releases(target.stack)[-1]
-        return bool(last.replaced_at) or (last.created_at > rollback.started_at and last.manifest != target.manifest)
+        return bool(last.replaced_at) or (last.created_at > rollback.started_at and last.manifest != target.rollback_manifest)
     newer = (row for row in view.revisions.values() if row.created_at > rollback.started_at)
     return any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer)
 

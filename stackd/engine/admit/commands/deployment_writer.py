@@ -31,7 +31,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.release_history import lacks_migrations, release_histories
-from stackd.engine.state.release_records import releases_with
+from stackd.engine.state.release_records import releases_that_served, releases_with
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.stack_data import record_drill_schedule, stack_data
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState
@@ -105,7 +105,8 @@ class DeploymentWriter:
         if (history := self._histories.get(manifest.name)) is not None:
             same = releases_with(draft, history, manifest)
             self._skips_jobs = self._restores_data or not lacks_migrations(history, same)
-            self._has_run_before = self._skips_jobs and any(one.has_worked for one in same)
+            has_worked = any(release.has_worked for release in same) or bool(releases_that_served(draft, history, manifest))
+            self._has_run_before = self._skips_jobs and has_worked
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}

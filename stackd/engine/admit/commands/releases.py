@@ -8,7 +8,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
-from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.outcome.revisions import keep_manifests, latest_revision
+from stackd.engine.outcome.served import Judgement, judge_release
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.definitions import has_definition, has_fallen_back
 from stackd.engine.state.draft import Draft
@@ -17,7 +18,7 @@ from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Stack
 from stackd.engine.state.release_history import definition_of, release_histories
 from stackd.engine.state.release_records import as_replaced, next_release
-from stackd.engine.state.releases import RELEASES_LEVEL, Release
+from stackd.engine.state.releases import RELEASES_LEVEL, Release, Served
 from stackd.engine.state.view import View
 
 
@@ -25,17 +26,32 @@ class Outgoing(NamedTuple):
     """What a deployment must know of its stacks before it writes them. `fallen_back` has those that it would retry."""
 
     fallen_back: set[str]
+    judgements: dict[str, Judgement]
 
 
 def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
-    outgoing = Outgoing(set())
+    outgoing = Outgoing(set(), {})
     for stack in differing_stacks(view, given, set()):
         history = view.stored_releases(stack.name)
         if not history or history[-1].replaced_at or given.leaves(stack.name):
             continue
         if not history[-1].has_worked and has_fallen_back(view, stack):
             outgoing.fallen_back.add(stack.name)
+        if (judgement := judge_release(view, history)) is not None:
+            outgoing.judgements[stack.name] = judgement
     return outgoing
+
+
+def _with_served(draft: Draft, release: Release, judgement: Judgement | None) -> Release:
+    """Return a release with the record of what has served, and store what that refers to, if the log entry has room."""
+    if judgement is None or draft.level < Served.needs_level:
+        return release
+    if judgement.served.manifest not in draft.manifests and not keep_manifests(draft, [judgement.stack]):
+        return release
+    for row in judgement.specs:
+        if row.digest not in draft.specs:
+            draft.put(row)
+    return replace(release, served=judgement.served)
 
 
 def record_releases(
@@ -63,7 +79,7 @@ def record_releases(
         elif _is_new(draft, history[-1], stack, is_written=stack.name in written, may_retry=may_retry):
             released.append(stack.name)
             end_failure_action_hold(draft, history[-1].source, stack.name)
-            history[-1] = as_replaced(history[-1], draft.now)
+            history[-1] = _with_served(draft, as_replaced(history[-1], draft.now), outgoing.judgements.get(stack.name))
             history.append(next_release(draft, history, stack.name, digest, revision))
         elif digest in draft.manifests:
             history[-1] = replace(history[-1], manifest=digest)

@@ -1,5 +1,5 @@
-"""Automatic revert of a failed revision (`--on-failure revert`): each stack that it changed returns to its own last release
-that worked, and is held there (`holds`).
+"""Automatic revert of a failed revision (`--on-failure revert`): each service of the failed group returns to what worked
+just before, and its stack is held there (`holds`).
 
 The revert runs in the engine step after the failure was detected, and is checked again after a leader change. A revert that
 fails is not itself reverted.
@@ -7,10 +7,11 @@ fails is not itself reverted.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from stackd.base.ids import ManifestDigest
 from stackd.base.time import MILLISECOND, after
 from stackd.engine.admit.commands.deploy import restore_stacks
 from stackd.engine.admit.inputs import RestoreStacks
@@ -23,7 +24,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision
 from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import release_histories, restorable_manifest, rollback_targets
+from stackd.engine.state.release_history import release_histories, restorable_manifest, revert_targets, rollback_targets
+from stackd.engine.state.release_records import restored_release
 from stackd.engine.state.releases import Release
 from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
@@ -32,6 +34,10 @@ FAILED_TO_REVERT = "revision.stays"
 """Kind of the event that explains why a failed deployment could not be reverted automatically."""
 
 _NO_TARGET = "no earlier revision was deployed successfully"
+_UNRELATED = "revision.unrelated"
+
+_Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
+"""Chooses what a stack with these releases returns to."""
 
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
@@ -43,12 +49,29 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
         if failed.source and latest is not None and latest.back_from and latest.created_at == draft.now:
             draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
             continue
-        savepoint = draft.savepoint()
-        try:
-            restore_stacks(draft, dirty, _revert_deployment(draft, failed))
-        except Refusal as refusal:
-            draft.rollback(savepoint)
+        refusal = _try_revert(draft, dirty, failed, _last_served)
+        if refusal is not None and refusal.reply.code != _UNRELATED:  # versions of several releases may conflict
+            refusal = _try_revert(draft, dirty, failed, _last_whole_release)
+        if refusal is not None:
             _emit_event_once(draft, failed, refusal.reply.message)
+
+
+def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -> Refusal | None:
+    savepoint = draft.savepoint()
+    try:
+        restore_stacks(draft, dirty, _revert_deployment(draft, failed, choose))
+    except Refusal as refusal:
+        draft.rollback(savepoint)
+        return refusal
+    return None
+
+
+def _last_served(view: View, history: Sequence[Release]) -> ManifestDigest | None:
+    return next((served.manifest for _, served in revert_targets(view, history)), None)
+
+
+def _last_whole_release(view: View, history: Sequence[Release]) -> ManifestDigest | None:
+    return next((release.manifest for release in rollback_targets(view, history) if release.has_worked), None)
 
 
 def _failed_groups(view: View) -> Iterator[Revision]:
@@ -98,25 +121,26 @@ def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
     return {name: history for name, history in histories.items() if history and is_unreplaced(history[-1])}
 
 
-def _revert_deployment(view: View, failed: Revision) -> RestoreStacks:
+def _revert_deployment(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
     is_below_releases = bool(failed.source) and failed.changed is None
-    command = _revert_source(view, failed) if is_below_releases else _revert_stacks(view, failed)
+    command = _revert_source(view, failed) if is_below_releases else _revert_stacks(view, failed, choose)
     blamed = blamed_stacks(view, failed, command.stacks)
     if failed.state is RevisionState.FAILED and not blamed:
-        raise Refusal("revision.unrelated", "the failure does not come from a change since the last successful revision")
+        raise Refusal(_UNRELATED, "the failure does not come from a change since the last successful revision")
     return replace(command, failed=tuple(sorted(blamed.intersection(failed.changed or ()))))
 
 
-def _revert_stacks(view: View, failed: Revision) -> RestoreStacks:
-    """Build the command that returns each changed stack to its last release that worked, and removes those that a commit has
+def _revert_stacks(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
+    """Build the command that returns each changed stack to what worked before, and removes those that a commit has
     added. A source's first stacks stay, so that their failure can be examined.
     """
-    histories, targets = _unreplaced(view, failed), {}
+    histories = _unreplaced(view, failed)
+    targets: dict[Release, StackManifest] = {}
     created = tuple(name for name in _stacks_created_by(view, failed) if name in histories)
     for name, history in sorted(histories.items()):
-        target = next(rollback_targets(view, history), None) if name in view.stacks else history[-1]
+        target = choose(view, history) if name in view.stacks else history[-1].manifest
         if target is not None and name not in created and (stack := restorable_manifest(view, target, history[-1])):
-            targets[target] = stack
+            targets[restored_release(view, history, stack) or history[-1]] = stack
     earlier = (one for one in view.releases.values() if one.source == failed.source and one.created_at < failed.created_at)
     if not targets and not (created and any(one.has_worked for one in earlier)):
         raise Refusal("revision.gone", _NO_TARGET)
