@@ -28,7 +28,7 @@ from stackd.gitops.mount_packing import MountPacker, MountStore
 from stackd.gitops.reader import StackReader
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
-from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot
+from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot, StacksOf
 from stackd.spec.load import LoadedStack
 from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
@@ -221,6 +221,7 @@ class GitSource:
             reading.snapshot(commit.id),
             warnings=warnings,
             stacks_of=partial(self._stacks_of, entries),
+            stacks_at=self._stacks_at,
             names_at=cache(partial(self._names_at, entries)),
         )
         return self._with_commit(snapshot, commit)
@@ -238,6 +239,16 @@ class GitSource:
                 return set()  # the commit doesn't have that directory
         names = {one.path: one.name + environment.suffix for one in found.files}
         return set((names | {one.file: one.spec.name for one in found.stacks}).values())
+
+    async def _stacks_at(self, commit: str) -> StacksOf | None:
+        if not _COMMIT_ID.fullmatch(commit):
+            return None
+        try:
+            return partial(self._stacks_of, await self._git.tree(commit))
+        except StackdError as error:
+            if error.code != "source.git.failed":
+                raise
+            return None  # another leader has fetched it, or `git gc` has removed it
 
     def _stacks_of(self, entries: Mapping[str, TreeEntry], environment: NamedEnvironment) -> tuple[LoadedStack, ...]:
         """Read a tree for another environment. Its reader is taken out meanwhile, because it is not thread-safe."""

@@ -61,6 +61,7 @@ class SourceSnapshot:
     - `accepts_losses`: a user has approved what the cluster file or a constraint takes away.
     - `fetch_ns`: the time that fetching and reading the commit took.
     - `stacks_of`: reads a commit for other environments.
+    - `stacks_at`: returns the same for an earlier commit, or None if that is no longer stored.
     - `names_at`: returns the names of the stacks that a commit has for another directory and environment. Blocks.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
     """
@@ -79,6 +80,7 @@ class SourceSnapshot:
     paths: frozenset[str] = frozenset()
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     stacks_of: StacksOf | None = field(default=None, compare=False)
+    stacks_at: Callable[[str], Awaitable[StacksOf | None]] | None = field(default=None, compare=False)
     names_at: Callable[[str, NamedEnvironment], Set[str]] | None = field(default=None, compare=False)
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None

@@ -34,9 +34,13 @@ class Member(NamedTuple):
 
 def judged_stacks(view: View, revision: Revision) -> set[str] | None:
     """Return the stacks that decide a revision's result. None means all, as for an `apply`, which names its stacks. A commit
-    that changed none is judged by all but those whose manual changes it has kept.
+    that changed none is judged by those that it `concerns`, or else by all, except those whose manual changes it has kept.
     """
-    return affected_stacks(view, revision) or (set(revision.stacks).difference(revision.drifted) if revision.drifted else None)
+    if affected := affected_stacks(view, revision):
+        return affected
+    if revision.concerns or revision.drifted:
+        return set(revision.concerns or revision.stacks).difference(revision.drifted)
+    return None
 
 
 def affected_stacks(view: View, revision: Revision) -> set[str]:

@@ -50,6 +50,7 @@ from stackd.manager.sources.gates import Gates
 from stackd.manager.sources.global_losses import global_losses
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.moves import moved_stacks
+from stackd.manager.sources.other_environments import concerned_stacks
 from stackd.manager.sources.promotion import promoted_digests
 from stackd.manager.sources.repairs import repair_command
 from stackd.manager.sources.reserved_claims import reserved_claims
@@ -73,6 +74,9 @@ REVERTS_LEVEL = 4
 """Minimum cluster feature level (the compatibility version that all managers support) for automatically rolling back a failed
 deployment.
 """
+
+CONCERNS_LEVEL = 9
+"""Minimum cluster feature level for judging a commit by the stacks that it changes in other environments."""
 
 Replicate = Callable[[Collection[str]], Awaitable[None]]
 
@@ -293,6 +297,8 @@ class SourceDeployer:
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
         )
+        if self._may_change_nothing(changed, waiting):
+            command = replace(command, concerns=await concerned_stacks(view, source, snapshot, self._off_loop))
         if cluster is not None:
             command, prepared = (
                 replace(command, cluster=cluster.changes),
@@ -301,6 +307,13 @@ class SourceDeployer:
         return Deployment(
             prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting), whole, cluster
         )
+
+    def _may_change_nothing(self, changed: PreparedStacks, waiting: Set[str]) -> bool:
+        """Return True if a commit deploys no new definition, so that reading it for other environments is worth the time."""
+        if self._is_dry_run or self._level() < CONCERNS_LEVEL:
+            return False
+        known = self._writer.view.manifests
+        return all(stack.name in waiting or manifest_of(stack).digest in known for stack in changed.manifests)
 
     async def _violations(self, source: str, snapshot: SourceSnapshot, drafts: StackDrafts) -> list[Violation]:
         changed = {one.name for one in drafts.changed.manifests}

@@ -25,7 +25,7 @@ from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReas
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.promotion import promotion_view
-from stackd.manager.views.results import changed_stacks, deployment_result
+from stackd.manager.views.results import changed_stacks, deployment_result, stacks_changed_elsewhere
 from stackd.manager.views.revisions import evidence_view
 from stackd.manager.views.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result, worst_finding
 
@@ -117,6 +117,10 @@ class _Commit:
         self._status = view.source_statuses.get(source.name)
         self._polled = self._status if self._status is not None and self._status.seen == commit else None
         self.stacks = focus.stacks or frozenset(changed_stacks(view, source, commit))
+        self._may_be_unchanged = bool(focus.stacks)
+        if not self.stacks:
+            self.stacks = frozenset(stacks_changed_elsewhere(view, source, commit))
+            self._may_be_unchanged = bool(self.stacks)
 
     def result(self) -> Finding:
         found = self._find()
@@ -222,7 +226,7 @@ class _Commit:
             if found := self._refusal(polled) or self._held_back(polled):
                 return found
             revisions = revisions_of(self._view, self._source.name)
-            waits_for_others = self._focus.stacks and revisions and polled.waits  # so it changes none of these
+            waits_for_others = self._may_be_unchanged and revisions and polled.waits  # so it changes none of these
             return self._of_stacks(replace(revisions[-1], left=())) if waits_for_others else _UNDEPLOYED
         if error := next(
             (one.error for one in (self._status.passed if self._status else ()) if one.commit == self._commit), ""

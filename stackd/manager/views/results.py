@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from stackd.api.control.commits import CommitState
 from stackd.engine.outcome.members import affected_stacks
+from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import release_histories
@@ -39,7 +40,7 @@ def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
     source = view.sources.get(revision.source)
     if source is not None and changed_stacks(view, source, revision.label):
         return []
-    return list(revision.held)
+    return [stack for stack in revision.held if stack in revision.concerns or not revision.concerns]
 
 
 def rolled_back_by(view: View, revision: Revision) -> str:
@@ -52,6 +53,19 @@ def rolled_back_by(view: View, revision: Revision) -> str:
             if release.revision == revision.id and (rollback := rollback_of(history, release)) is not None:
                 return str(rollback.principal)
     return ""
+
+
+def stacks_changed_elsewhere(view: View, source: Source, commit: str) -> set[str]:
+    """Return the stacks of a source that a commit changes in other environments. While other stacks wait for their promotion,
+    the commit has no revision, and the source before this one tells.
+    """
+    own = [row for row in revisions_of(view, source.name) if row.label == commit and not (row.back_from or row.is_partial)]
+    if own:
+        return set(own[-1].concerns).difference(own[-1].drifted)
+    if (upstream := view.sources.get(source.after)) is None:
+        return set()
+    there = changed_stacks(view, upstream, commit) or stacks_changed_elsewhere(view, upstream, commit)
+    return {name.removesuffix(upstream.suffix) + source.suffix for name in there} & stacks_of_source(view, source.name)
 
 
 def changed_stacks(view: View, source: Source, commit: str) -> set[str]:

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from stackd.gitops.git_source import GitLocation, GitSource
+from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.sources import Repository
 
 pytestmark = pytest.mark.needs("git")
@@ -24,6 +25,26 @@ def test_a_commit_descends_from_its_ancestors_and_not_from_what_a_reset_dropped(
             await source.close()
 
     assert asyncio.run(ask()) == [True, True, False, False]
+
+
+def test_an_earlier_commit_can_be_read_for_another_environment_if_it_was_fetched(tmp_path):
+    repository = Repository(tmp_path / "ops")
+    unfetched = repository.commit({"shop/stack.yaml": "services: {web: {image: a}}"})
+    fetched = repository.commit({"shop/stack.staging.yaml": "services: {debug: {image: b}}"})
+
+    async def ask():
+        source = GitSource(GitLocation(url=str(repository.path), allow_local=True), home=tmp_path / "mirror", environment={})
+        try:
+            await source.snapshot()
+            repository.commit({"shop/stack.staging.yaml": "services: {web: {image: b}}"})
+            snapshot = await source.snapshot()
+            assert await snapshot.stacks_at(unfetched) is None
+            readers = (await snapshot.stacks_at(fetched), snapshot.stacks_of)
+            return [len(read(NamedEnvironment("staging"))[0].spec.services) for read in readers]
+        finally:
+            await source.close()
+
+    assert asyncio.run(ask()) == [2, 1]
 
 
 @pytest.mark.parametrize("has_polled", [True, False], ids=["from the mirror", "after a change of leader"])

@@ -120,7 +120,7 @@ class PlannedSource:
         source = self.manager.view.sources.get(self.name)
         environment = NamedEnvironment(source.environment, source.suffix)
 
-        def read(selected, path=source.path):
+        def read(selected, path=source.path, files=files):
             return StackReader(self.variables, named_environment=selected).read(
                 text_tree(files, MountPacker(self), path), "ops"
             )
@@ -131,10 +131,14 @@ class PlannedSource:
         async def has_files_of(other):
             return self.commits[other] | {MESSAGE: ""} == files | {MESSAGE: ""}
 
+        async def stacks_at(commit):
+            return lambda other: read(other, files=self.commits[commit]).stacks
+
         return replace(
             read(environment).snapshot(label),
             has_files_of=has_files_of,
             stacks_of=lambda other: read(other).stacks,
+            stacks_at=stacks_at,
             names_at=lambda path, other: read(other, path).snapshot(label).stack_names(),
         )
 

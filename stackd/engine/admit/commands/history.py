@@ -79,6 +79,7 @@ def _with_intent(view: View, revision: Revision, given: DeployRevision) -> Revis
         is_hotfix=bool(given.hotfix_by),
         held=given.held,
         drifted=given.drifted,
+        concerns=given.concerns,
         reverts=given.reverts or reverts_on_failure(view, given),
         phases=((FETCH, given.fetch_ns),) if given.fetch_ns else (),
     )

@@ -94,6 +94,7 @@ class DeployCommit(DeployRevision):
     - `keeps_drift`: manual changes stay in the stacks whose definitions don't change.
     - `takes_volumes`: an admin adopts the stacks, so each gets the unused volumes with its name that another source has left.
     - `promoted`: if its source takes stacks one by one, those that it takes now, without their suffix.
+    - `concerns`: the stacks that it changes in other environments, if it may change none here.
     - `hotfix_by`: for a hotfix, the user who deploys it.
     - `waited`: the stacks that were already waiting with these definitions, so that an earlier push has brought them.
     - `repeats`: for an empty commit, the rolled back commit that has the same files.
@@ -113,6 +114,7 @@ class DeployCommit(DeployRevision):
     takes_volumes: bool = False
     promotes_stacks: Annotated[bool, since(8)] = False
     promoted: tuple[str, ...] | None = None
+    concerns: tuple[str, ...] = ()
     hotfix_by: Annotated[str, since(8)] = ""
     waited: tuple[str, ...] = ()
     repeats: str = ""

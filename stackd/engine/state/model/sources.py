@@ -143,6 +143,8 @@ class Revision(Record, tag="revision"):
     """The stacks whose manual changes it has kept."""
     groups: Annotated[tuple[tuple[str, ...], ...], since(GROUPS_LEVEL)] = ()
     """The `changed` stacks by group (`stack_groups`), or () if they all go together."""
+    concerns: Annotated[tuple[str, ...], since(9)] = ()
+    """If it has changed no stack, those that its commit changes in other environments."""
 
     @property
     def key(self) -> str:

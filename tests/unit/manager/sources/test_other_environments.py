@@ -1,0 +1,22 @@
+"""A commit that changes only another environment's files of a stack is judged by that stack."""
+
+import pytest
+
+from tests.support.builders.planned_source import app
+from tests.support.builders.team import ROLLS_BACK
+
+
+@pytest.mark.parametrize(("update", "code", "result"), [("", 5, "failed"), (ROLLS_BACK, 6, "rolled_back")])
+def test_an_overlay_of_another_environment_is_judged_by_its_stack(tell, update, code, result):
+    async def story(team):
+        async def expect(commit, code, result):
+            await team.wait(commit, code)
+            newest = (await team.read("history"))["items"][0]
+            assert (newest["commit"], newest["result"]) == (commit, result)
+
+        await team.push(blog=app("bad", update))
+        await expect(await team.push(**{"shop.staging": app("app:2")}), 0, "converged")
+        await expect(await team.push(**{"blog.staging": app("app:2")}), code, result)
+        await expect(await team.push(), code, result)
+
+    tell(story, "environments: {staging: {}}")
