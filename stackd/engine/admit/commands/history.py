@@ -7,7 +7,7 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest, RevisionId
-from stackd.engine.admit.commands.releases import Outgoing, record_releases, replaces_failed_release
+from stackd.engine.admit.commands.releases import Outgoing, record_releases, replaces_release
 from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
 from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.phases import FETCH
@@ -24,15 +24,15 @@ from stackd.engine.state.view import View
 def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     """Return the ID of the revision that already covers a deployment which changed nothing.
 
-    Return None for a new git commit, the rollback of a stack and the correction of a failed release, which get their own record
-    even if they change nothing.
+    Return None for a new git commit, the rollback of a stack and the file that a service was rolled back to, which get their
+    own record even if they change nothing.
     """
     if isinstance(given, RestoreStacks) and given.is_partial and given.is_rollback:
         return None
     if given.source:
         latest = latest_revision(view, given.source)
         return latest.id if latest is not None and latest.label == given.label else None
-    if replaces_failed_release(view, given):
+    if replaces_release(view, given):
         return None
     stacks = (view.stacks.get(stack.name) for stack in given.stacks)
     return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))

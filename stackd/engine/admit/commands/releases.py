@@ -88,11 +88,11 @@ def record_releases(
     return released
 
 
-def replaces_failed_release(view: View, given: DeployRevision) -> bool:
-    """Return True if a deployment that writes nothing ends a failed release, as the old file does after a rollback."""
+def replaces_release(view: View, given: DeployRevision) -> bool:
+    """Return True if a deployment that writes nothing ends a release, as the old file does after a rollback."""
     histories = ((stack, view.stored_releases(stack.name)) for stack in given.stacks)
-    failed = ((stack, history[-1]) for stack, history in histories if history and not history[-1].has_worked)
-    return any(_is_new(view, last, stack, is_written=False, may_retry=False) for stack, last in failed)
+    current = ((stack, history[-1]) for stack, history in histories if history)
+    return any(_is_new(view, last, stack, is_written=False, may_retry=False) for stack, last in current)
 
 
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:
