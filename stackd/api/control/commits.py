@@ -8,7 +8,7 @@ from stackd.api.control.plans import PLAN_SECONDS
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
-from stackd.api.views import View
+from stackd.api.views import View, WarningView
 from stackd.engine.state.values import UserRole
 
 
@@ -49,6 +49,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     and still has its changes.
 
     - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
+    - `warnings`: what it brings back to them although a person has rolled that back.
     - `services`: their services that have not converged.
     - `evidence`: the tasks that made it fail. `failed_stack` has them, and may belong to a source that this one follows.
     """
@@ -60,6 +61,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     stacks: tuple[str, ...] | None = None
     services: tuple[str, ...] = ()
     evidence: tuple[EvidenceView, ...] = ()
+    warnings: tuple[WarningView, ...] = ()
     failed_stack: str = ""
 
 

@@ -24,6 +24,7 @@ from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
 from stackd.cli.wait.revert import REVERT_SECONDS
+from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
 from stackd.cli.wait.waiter import Report, follow
 
@@ -42,7 +43,10 @@ class CommitWait:
 
     def run(self, display: ProgressDisplay, timeout: Duration) -> None:
         """Wait until the commit has converged. Raises the error that matches any other result."""
-        follow(display, self._reports(timeout), _HINT)
+        try:
+            follow(display, self._reports(timeout), _HINT)
+        finally:
+            print_warnings(self.result.warnings)
 
     def describe(self) -> str:
         included = f" (as part of {self.result.included_in[:12]})" if self.result.included_in else ""

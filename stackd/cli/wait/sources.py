@@ -19,6 +19,7 @@ from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.results import STORED_RESULTS, result_error
 from stackd.cli.wait.rollout import rollout_reports
+from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, refusals_of, rollouts_of
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT
@@ -37,6 +38,9 @@ def wait_for_sources(
     reverted, or was rolled back earlier and so isn't retried.
     """
     follow(create_display(invocation), _reports(daemon, invocation, source, earlier, timeout), FOLLOW_UP_HINT)
+    for deployed in selected_sources(daemon.call(STATUS, Empty()), source):
+        if deployed.seen:
+            print_warnings(newest_result(daemon, deployed).warnings)
 
 
 def _reports(

@@ -10,6 +10,7 @@ from stackd.api.control.urls import URLS, UrlsRequest, UrlView
 from stackd.api.views import ProblemView, StatusView, WarningView
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.render.formats import warning_lines
 
 MAX_SHOWN = 20
 
@@ -41,3 +42,8 @@ def deployment_warnings(status: StatusView, stacks: Set[str], urls: Sequence[Url
     concerned = stacks if all(one.served for one in urls) else {*stacks, ""}  # such as a missing entry node
     kinds = ("port", "name", "out-of-memory", "limits", "volume-options", "backup-folder")
     return [one for one in status.problems or () if one.kind in kinds and one.stack in concerned]
+
+
+def print_warnings(warnings: Sequence[WarningView]) -> None:
+    for line in warning_lines(warnings):
+        click.echo(line, err=True)

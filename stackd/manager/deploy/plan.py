@@ -44,6 +44,7 @@ from stackd.manager.views.host_groups import placement_warnings
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
 from stackd.manager.views.members import member_warnings
+from stackd.manager.views.rejected_values import rejected_value_warnings
 from stackd.manager.views.runs import planned_times
 from stackd.manager.views.volume_options import changed_option_warnings
 from stackd.manager.views.warnings import warnings_of
@@ -122,6 +123,7 @@ def make_plan(
         prune=command.prune,
         warnings=(
             *orphan_warnings(orphans),
+            *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
             *_rename_warnings(services),
             *lookup_warnings(after, prepared.lookups, stacks),
             *left_behind_warnings(before, prepared, moved),

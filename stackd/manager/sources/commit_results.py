@@ -31,6 +31,7 @@ from stackd.manager.views.commits import (
     newest_commit,
     source_chain,
 )
+from stackd.manager.views.rejected_values import rejected_value_warnings
 from stackd.manager.views.results import changed_stacks
 
 SEARCHES_KEPT = 100
@@ -64,6 +65,9 @@ class CommitHandlers:
             raise Refused("source.git.needed", message, hint="omit --commit")
         asked = focus_of(view, source, request.stacks, caller.limit)
         result = await self._find(source, request, asked)
+        visible = [stack for stack in result.stacks or () if caller.limit is None or caller.limit.covers(stack)]
+        warnings = rejected_value_warnings(self._writer.view, visible, result.included_in or result.commit)
+        result = replace(result, warnings=tuple(warnings))
         if caller.limit is None:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit

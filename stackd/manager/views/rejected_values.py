@@ -1,0 +1,87 @@
+"""Warns when a release brings back an image or value that a person has rolled back. No I/O.
+
+A hold keeps out one whole definition, so any other change of the stack deploys the rejected part too. A warning names keys
+and no values, because it may be posted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from stackd.api.views import WarningView
+from stackd.engine.state.releases import Release
+from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.view import View
+from stackd.spec.changes import as_json, file_key
+
+KEYS_SHOWN = 5
+
+
+class _Value(NamedTuple):
+    service: str
+    key: str
+    text: str
+
+
+def rejected_value_warnings(view: View, stacks: Iterable[str], commit: str) -> Iterator[WarningView]:
+    """Yield a warning for each rollback that the releases of `commit` undo in one of `stacks`, in whole or in part."""
+    for stack in sorted(stacks):
+        history = view.stored_releases(stack)
+        own = [place for place, release in enumerate(history) if release.label == commit and not release.restores]
+        if own:
+            yield from _warnings_of_last(view, history[: own[-1] + 1])
+
+
+def _warnings_of_last(view: View, history: Sequence[Release]) -> Iterator[WarningView]:
+    *earlier, release = history
+    for place, (rejected, rollback) in enumerate(pairwise(earlier), 1):
+        if not rollback.restores or rollback.principal == SYSTEM or rejected.number != rollback.number - 1:
+            continue
+        if rollback.manifest not in view.manifests:
+            continue
+        returned = _values(view, rejected) & _values(view, release)
+        for since in earlier[place:]:  # the rollback kept these, or they have returned before
+            returned -= _values(view, since)
+        if returned:
+            message = f"{release.stack} gets back what was rolled back in release {rejected.number}: {_describe(returned)}"
+            hint = f"if that is not intended, undo that change in the files too; `stackd history {release.stack}` lists it"
+            yield WarningView(message=message, hint=hint)
+
+
+def _describe(values: Iterable[_Value]) -> str:
+    keys = sorted({f"{value.key} of {value.service}" for value in values})
+    if len(keys) > KEYS_SHOWN:
+        return f"{', '.join(keys[:KEYS_SHOWN])} and {len(keys) - KEYS_SHOWN} more"
+    return ", ".join(keys)
+
+
+def _values(view: View, release: Release) -> set[_Value]:
+    manifest = view.manifests.get(release.manifest)
+    if manifest is None:
+        return set()
+    values: set[_Value] = set()
+    for service in manifest.stack.services:
+        fields = as_json(service.settings)
+        if (stored := view.specs.get(service.spec)) is not None:
+            fields |= as_json(stored.spec)
+        values.update(_Value(service.name, key, text) for key, text in _leaves("", fields))
+    return values
+
+
+def _leaves(field: str, value: Any) -> Iterator[tuple[str, str]]:
+    """Yield the key and text of each value. A variable, port, mount or file counts by itself, and a command as a whole."""
+    if isinstance(value, dict):
+        for name, inner in value.items():
+            yield from _leaves(f"{field}.{name}".removeprefix("."), inner)
+    elif field == "container.env":
+        for variable in value:
+            yield f"environment.{variable.partition('=')[0]}", variable
+    elif field == "container.digest":
+        yield "image", value
+    elif isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
+        for entry in value:
+            yield file_key(field), repr(entry)
+    else:
+        yield file_key(field), repr(value)
