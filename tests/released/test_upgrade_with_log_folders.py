@@ -22,7 +22,7 @@ def test_upgrade_deploys_nothing_and_the_next_deployment_frees_the_folder(releas
     with running_node("process", None, started=False) as node:
 
         def pinning():
-            copies = json.loads(node.cli("volume", "ls", "-o", "json").out)
+            copies = json.loads(node.cli("volume", "ls", "-o", "json").out)["items"]
             return sorted(copy["name"].rpartition("/")[2] for copy in copies if copy["pins_tasks"])
 
         def pids():

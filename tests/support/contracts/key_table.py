@@ -626,6 +626,7 @@ def _files() -> tuple[Key, ...]:
     motd = FileRef(source="motd", target="/etc/motd", digest=BlobDigest("d-motd"), uid="12", gid="34", mode=0o440)
     filled = FileRef(source="filled", target="/etc/filled", digest=BlobDigest("d-templated"), template="golang")
     key = FileRef(source="key", target="key", digest=BlobDigest("d-key"), mode=0o400)
+    variable = FileRef(source="var", target="var", digest=BlobDigest("d-key"), variable="${PASSWORD@.env.enc}")
     return (
         Key(
             "ContainerSpec.configs",
@@ -638,6 +639,13 @@ def _files() -> tuple[Key, ...]:
             "secrets",
             **both(Probe("cat /run/secrets/key", "hunter2", "a read-only file in memory")),
             container={"secrets": (key,)},
+        ),
+        Key(
+            "FileRef.variable",
+            "${NAME} from .env.enc",
+            **both(Probe("echo $PASSWORD", "hunter2", "the value is filled in on the node")),
+            container={"env": (f"PASSWORD={variable.variable}",), "secrets": (variable,)},
+            group="variables",
         ),
         Key("FileRef.source", "configs.source", **both(Probe("cat /etc/motd", "hello", "the config to mount"))),
         Key("FileRef.target", "configs.target", **both(Probe("ls /etc/motd", "/etc/motd", "path of the file in the task"))),

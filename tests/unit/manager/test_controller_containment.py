@@ -128,7 +128,7 @@ def test_cluster_targets_are_notified_although_the_notifications_of_a_git_source
         repository.settings = read_settings(b"notify: [chat]")
         await repository.push("aaaa1111", shop="v1")
         await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=("phone",)), ANN)
-        break_for(monkeypatch, sender, "is_for_channel", lambda _view, channel, _topic: channel == "main")
+        break_for(monkeypatch, sender, "topics_for_channel", lambda _view, channel, *_: channel == "main")
         await lose_node(manager)
         async with running(manager, targets.telling(manager).controller) as faults:
             await asyncio.sleep(120)

@@ -23,7 +23,7 @@ from stackd.engine.state.view import View
 
 
 class Outgoing(NamedTuple):
-    """What a deployment must know of its stacks before it writes them. `fallen_back` has those that it would retry."""
+    """The facts about a deployment's stacks from before it writes them. `fallen_back` has those that it would retry."""
 
     fallen_back: set[str]
     judgements: dict[str, Judgement]

@@ -162,7 +162,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         rollback,
         "shop_web was rolled back to its previous version",
         "shop_web.1 failed: task: non-zero exit (4)",
-        "1 of 1 task running",
+        "1 of 1 task running; on the previous version: shop_web",
         "deploy a version that works",
     ),
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.service import STATUS, Empty
 from stackd.api.views import ProblemView, rfc3339
@@ -34,7 +35,9 @@ def problems_of(view: View) -> tuple[ProblemView, ...]:
 def the_problem(cluster: ToyCluster) -> ProblemView:
     """Return the cluster's only problem, after asserting that the service view shows the same."""
     (found,) = problems_of(cluster.view)
-    assert views.service_view(cluster.view, cluster.service()).problem == found
+    own = views.service_view(cluster.view, cluster.service()).problem
+    assert found.effect.startswith(own.effect)  # the list adds what the whole stack runs
+    assert replace(own, effect=found.effect, failure=found.failure) == found
     return found
 
 
