@@ -68,8 +68,8 @@ def test_an_undone_migration_runs_again_when_its_release_returns(user):
     user.advance(commit(user.run, user.run.release))
     user.wait(30)
     assert user.migrations() == [1], "a commit that leaves the stack alone doesn't end the hold"
-    (retry,) = re.findall(r"`stackd (rollback app --to \d+)`", user.stackd("status", None))
-    user.stackd(f"{retry} --yes")
+    (retry,) = re.findall(r"`stackd (sync \S+ --stack app --retry)`", user.stackd("status", None))
+    user.stackd(retry, None)
     assert user.migrations() == [1, 2]
 
 
@@ -84,7 +84,7 @@ def test_one_stack_gets_its_data_back_after_a_commit_that_left_it_alone(user, re
     user.wait(30)
     assert user.migrations() == [1]
     assert "--with-data" not in user.stackd("status", None)
-    assert re.search(r"(?ms)^(\d+) \(waiting\).*`stackd rollback app --to \1`", user.stackd("history app"))
+    assert re.search(r"(?ms)^\d+ \(waiting\).*`stackd sync \S+ --stack app --retry`", user.stackd("history app"))
 
 
 def test_a_rollback_to_an_undone_release_saves_the_data_and_migrates_it_again(user):

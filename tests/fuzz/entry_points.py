@@ -151,6 +151,7 @@ _OPERATIONS = (
     (cluster_file.PLAN_LABELS, {"node": "host1", "labels": ((ENTRY_LABEL, "81:444"),), "labels_removed": ("a",)}),
     (cluster_file.PLAN_REBUILD, {}),
     (cluster_file.REBUILD_PROGRESS, {}),
+    (commits.RETRY_COMMIT, {"source": "staging", "commit": "", "stacks": ("shop",)}),
     (commits.SYNC_STACKS, {"source": "staging", "stacks": ("shop",)}),
     (commits.COMMIT_RESULT, {"source": "staging", "commit": "a1" * 20}),
     (environment_keys.ADD_ENVIRONMENT_KEY, {"name": "qa", "identity": STAGING_KEY}),

@@ -51,7 +51,8 @@ class CommitResultView(View, frozen=True, kw_only=True):
     - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
     - `warnings`: what it brings back to them although a person has rolled that back.
     - `services`: their services that have not converged.
-    - `evidence`: the tasks that made it fail. `failed_stack` has them, and may belong to a source that this one follows.
+    - `evidence`: the tasks that made it fail. `failed_stack` has them, and belongs to `failed_source`, which may be one
+      that this source follows.
     """
 
     commit: str
@@ -63,6 +64,16 @@ class CommitResultView(View, frozen=True, kw_only=True):
     evidence: tuple[EvidenceView, ...] = ()
     warnings: tuple[WarningView, ...] = ()
     failed_stack: str = ""
+    failed_source: str = ""
+    failed_seconds_ago: float = 0.0
+
+
+class Retried(Message, frozen=True, kw_only=True):
+    """The stacks that are tried again. Those that were rolled back return with their source's next sync."""
+
+    stacks: tuple[str, ...]
+    later_commit: str = ""
+    """The commit that brings them back, if the source has moved on from the requested one."""
 
 
 _STACKS_OF_SOURCE = Scope(lambda request: Targets(shared_sources=(request.source,), stacks=request.stacks))
@@ -72,6 +83,14 @@ COMMIT_RESULT = Unary(
     "Control.CommitResult",
     CommitResultRequest,
     CommitResultView,
+    needs=UserRole.DEPLOYER,
+    scope=_STACKS_OF_SOURCE,
+    timeout_seconds=PLAN_SECONDS,
+)
+RETRY_COMMIT = Unary(
+    "Control.RetryCommit",
+    CommitResultRequest,
+    Retried,
     needs=UserRole.DEPLOYER,
     scope=_STACKS_OF_SOURCE,
     timeout_seconds=PLAN_SECONDS,

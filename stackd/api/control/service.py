@@ -109,6 +109,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     subject: str = ""
     refreshes_images: bool = False
     origins: tuple[StackOrigin, ...] = ()
+    retries: bool = False
+    """Also try again the services whose programs have started and failed."""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -122,7 +124,7 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
     submissions: tuple[int, ...] = ()
     warnings: tuple[WarningView, ...] = ()
     retried: tuple[str, ...] = ()
-    """The unchanged services whose tasks had never started, and are tried again."""
+    """The unchanged services that had failed, and are tried again."""
     restarted: tuple[str, ...] = ()
     """The unchanged services that `refreshes_images` restarts, because their image was pushed to the cluster again."""
 

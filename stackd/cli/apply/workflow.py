@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from stackd.api.control.service import APPLY, SERVICES, STACKS, ApplyRequest, ApplyResponse, ListRequest, PlanRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import PlanView
+from stackd.api.views import PlanView, ServiceView
+from stackd.base.errors import Refused
 from stackd.base.time import Duration
 from stackd.cli.apply.build import push_images
 from stackd.cli.apply.interfaces import Cluster, Follow, Takeover, User
@@ -21,6 +22,8 @@ from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.stack_loading import StackFile
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.key_positions import key_positions
+
+_RETRY_LEVEL = 9
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +38,7 @@ class ApplyOptions:
     preview: Duration = Duration(0)
     reverts: bool = False
     fails_fast: bool = False
+    retries: bool = False
     asks: bool = True
     waits: bool = True
     author: str = ""
@@ -88,6 +92,7 @@ class Deployment:
                 submissions=dict(zip(response.services, response.submissions, strict=False)),
                 revisions=(response.revision,) if response.changed else (),
                 fails_fast=self.options.fails_fast,
+                repeats_failure=_repeats_failure(earlier, response),
             )
             with takeover.handing_over() if takeover else nullcontext():
                 self.follow(expectation, response.revision if request.reverts else None)
@@ -110,6 +115,9 @@ class Deployment:
         plan = request_plan(self.cluster, request)
         if (refused := refusal_error(plan, files, "apply.refused")) is not None:
             raise refused
+        if options.retries and plan.known_level < _RETRY_LEVEL:
+            message = "cannot use --retry: the manager runs an older stackd"
+            raise Refused("cluster.upgrading", message, hint="upgrade all managers")
         return plan
 
     def _report_plan(self, plan: PlanView, takeover: Takeover | None) -> None:
@@ -148,6 +156,7 @@ class Deployment:
             adopt=options.adopt,
             base_version=base_version,
             reverts=options.reverts,
+            retries=options.retries,
             as_written=options.as_written,
             refreshes_images=options.refreshes_images,
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
@@ -165,7 +174,15 @@ class Deployment:
         if response.restarted:
             self.user.note(f"Restarting with the image that was pushed again: {', '.join(response.restarted)}")
         if response.retried:
-            self.user.note(f"Retrying the tasks that never started: {', '.join(response.retried)}")
+            what = "the services that had failed" if self.options.retries else "the tasks that never started"
+            self.user.note(f"Retrying {what}: {', '.join(response.retried)}")
+
+
+def _repeats_failure(earlier: Sequence[ServiceView], response: ApplyResponse) -> bool:
+    """Return True if a service had failed before the command, which has neither changed nor retried anything."""
+    if response.changed or response.retried or response.restarted:
+        return False
+    return any(service.outcome is not None and service.outcome.state == "failed" for service in earlier)
 
 
 def _removals(plan: PlanView) -> tuple[str, ...]:

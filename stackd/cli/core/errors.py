@@ -41,6 +41,11 @@ class RolloutError(StackdError):
     log_quote: str = ""
     """The end of the log, which was printed already. JSON adds it to the message, because programs read nothing else."""
 
+    def mark_as_old(self, age: str, retry_command: str) -> None:
+        """Add to the hint that this command has only found an earlier failure."""
+        note = f"this result is {age}, and nothing was tried again: to do that, run {retry_command}"
+        self.hint = f"{self.hint}; {note}" if self.hint else note
+
 
 class RolloutTimedOut(RolloutError):
     """Raised when waiting for a rollout times out. The rollout itself continues."""

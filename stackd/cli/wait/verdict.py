@@ -49,6 +49,7 @@ class RolloutExpectation:
     submissions: Mapping[str, int] = field(default_factory=dict)
     revisions: tuple[str, ...] = ()
     fails_fast: bool = False
+    repeats_failure: bool = False
     needs_all: bool = False
     undone: frozenset[str] = frozenset()
 

@@ -50,6 +50,11 @@ def without_holds(source: Source, stacks: Container[str]) -> Source:
     return replace(source, held_stacks=tuple(hold for hold in source.held_stacks if hold.stack not in stacks))
 
 
+def retrying(source: Source, stacks: Container[str], now: Instant) -> Source:
+    """Return a source that submits its commit again, to deploy `stacks`. As at a new commit, other stacks keep their holds."""
+    return replace(without_holds(source, stacks), hold=None, resumed_at=now)
+
+
 def without_hold_of(source: Source, commit: str) -> Source:
     """Return a source that may deploy `commit` again, if it pauses there. Other rollbacks of its stacks still hold."""
     if source.hold is None or source.hold.commit != commit:

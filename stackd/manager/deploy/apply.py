@@ -124,7 +124,8 @@ class DeployHandlers:
         submissions = tuple(self._submission(name, reply) for name in names)
         warnings = tuple(lookup_warnings(self._view, prepared.lookups, (stack.name for stack in request.stacks)))
         await self._tags.record(prepared.lookups)
-        retried = await retry_stacks(self._writer, {stack.name for stack in request.stacks}, caller.principal)
+        stacks = {stack.name for stack in request.stacks}
+        retried = await retry_stacks(self._writer, stacks, caller.principal, even_if_started=request.retries)
         return ApplyResponse(
             revision=reply.revision,
             changed=reply.changed,

@@ -1,4 +1,4 @@
-"""Asks the engine to retry what never started, after a user's `apply` or `sync`. Polls and webhooks never do."""
+"""Asks the engine to retry failed services, after a user's `apply` or `sync`. Polls and webhooks never do."""
 
 from __future__ import annotations
 
@@ -7,18 +7,27 @@ from collections.abc import Container
 from stackd.api.rpc.method import Caller
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.admit.inputs import RetryServices
+from stackd.engine.state.model import Service
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.values import Principal
+from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
 
 
-async def retry_stacks(writer: Writer, stacks: Container[str], principal: Principal) -> tuple[str, ...]:
-    """Retry the services of `stacks` that failed before they started, and return their names."""
-    view = writer.view
-    failed = filter(None, (view.services.get(one.key) for one in view.outcomes_in(OutcomeState.FAILED)))
-    names = tuple(sorted(one.name for one in failed if one.stack in stacks and is_retryable(view, one)))
+def failed_services(view: View, stacks: Container[str], *, even_if_started: bool) -> list[Service]:
+    """Return the services of `stacks` that a retry would cover."""
+    failed = filter(None, (view.services.get(outcome.key) for outcome in view.outcomes_in(OutcomeState.FAILED)))
+    own = (service for service in failed if service.stack in stacks)
+    return [service for service in own if is_retryable(view, service, even_if_started=even_if_started)]
+
+
+async def retry_stacks(
+    writer: Writer, stacks: Container[str], principal: Principal, *, even_if_started: bool = False
+) -> tuple[str, ...]:
+    """Retry the failed services of `stacks`, and return their names."""
+    names = tuple(sorted(service.name for service in failed_services(writer.view, stacks, even_if_started=even_if_started)))
     if names:
-        await writer.execute(RetryServices(names=names, principal=principal))
+        await writer.execute(RetryServices(names=names, principal=principal, even_if_started=even_if_started))
     return names
 
 

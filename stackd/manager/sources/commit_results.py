@@ -1,4 +1,4 @@
-"""The handler for `stackd sync --commit`. It reads git only for a commit that has no result of its own (design/046)."""
+"""The handlers for `stackd sync --commit` and `--retry`. Git is searched only for a commit without a result (design/046)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView, CommitState
+from stackd.api.control.commits import COMMIT_RESULT, RETRY_COMMIT, CommitResultRequest, CommitResultView, CommitState, Retried
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.base.waiting import RESUMPTION
+from stackd.engine.admit.inputs import FreeStacks
 from stackd.engine.state.deferred_changes import stacks_of_source
+from stackd.engine.state.holds import holds_of
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
@@ -22,7 +24,9 @@ from stackd.engine.state.view import View
 from stackd.gitops.ancestry import Inheritance, descends_from, differing_stacks, inheritance_of
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.retries import check_windows_open, stacks_to_retry
 from stackd.manager.views.commits import (
     UNSUCCESSFUL,
     Focus,
@@ -49,7 +53,7 @@ class _Search(NamedTuple):
 
 
 class CommitHandlers:
-    """RPC handler that reports the result of one commit."""
+    """RPC handlers that report the result of one commit, and try it again."""
 
     def __init__(self, writer: Writer, planner: SourcePlanner) -> None:
         self._writer = writer
@@ -72,9 +76,38 @@ class CommitHandlers:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
         if not caller.limit.covers(result.failed_stack):
-            result = replace(result, failed_stack="")
+            result = replace(result, failed_stack="", failed_source="")
         evidence = tuple(one for one in result.evidence if access.owns_name(one.task))
         return replace(result, evidence=evidence, services=tuple(filter(access.owns_service, result.services)))
+
+    @handles(RETRY_COMMIT)
+    async def retry(self, request: CommitResultRequest, caller: Caller) -> Retried:
+        """End the holds of a commit's stacks, so that a sync takes them through the gates, and resume what has failed."""
+        commit = (await self.commit_result(request, caller)).commit
+        view = self._writer.view
+        source = find_source(view, request.source)
+        status = view.source_statuses.get(source.name)
+        seen = status.seen if status is not None else ""
+        settings = (await self._read(source, seen)).settings
+        source = find_source(view, request.source)  # it may have changed during the read
+        if source.suspension is not None:
+            message = f'cannot retry: source "{source.name}" is suspended'
+            raise Refused("source.suspended", message, hint=f"run `stackd source resume {source.name}`")
+        if not request.commit:
+            commit = seen  # a newer one may still be on trial in another source
+        stacks = stacks_to_retry(view, source, commit, request.stacks)
+        if caller.limit is not None:
+            stacks = set(filter(caller.limit.covers, stacks))
+        holds = [hold for hold in holds_of(view, source) if hold.stack in stacks]
+        still_deployed = stacks - {hold.stack for hold in holds if not hold.fallbacks}
+        failing = {service.stack for service in failed_services(view, still_deployed, even_if_started=True)}
+        check_windows_open(view, settings, failing, self._writer.now)
+        freed = tuple(hold.stack for hold in holds)
+        if freed:
+            await self._writer.execute(FreeStacks(source=source.name, stacks=freed, principal=caller.principal))
+        await retry_stacks(self._writer, failing, caller.principal, even_if_started=True)
+        later_commit = seen if freed and seen != commit else ""
+        return Retried(stacks=tuple(sorted({*freed, *failing})), later_commit=later_commit)
 
     async def _find(self, source: Source, request: CommitResultRequest, asked: Focus) -> CommitResultView:
         view = self._writer.view

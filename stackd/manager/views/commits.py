@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
-from stackd.base.time import Instant
+from stackd.base.time import SECOND, Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
@@ -73,6 +73,8 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         services=found.services,
         evidence=tuple(evidence_view(view, one) for one in found.evidence),
         failed_stack=found.release.stack if found.release is not None else "",
+        failed_source=found.release.source if found.release is not None else "",
+        failed_seconds_ago=(now - found.ended_at) / SECOND if found.release is not None and found.ended_at else 0.0,
     )
 
 

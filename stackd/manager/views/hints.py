@@ -153,4 +153,14 @@ def retry_command(source: str, hold: StackHold) -> str:
     """Return the command that gives a held stack what its source has, and if possible frees no other stack."""
     if not hold.definition:
         return f"stackd stack rm {hold.stack} --override"
-    return f"stackd rollback {hold.stack} --to {hold.release}" if hold.release else f"stackd source resume {source}"
+    return f"stackd sync {source} --stack {hold.stack} --retry"
+
+
+def retry_step(view: View, service: Service) -> str:
+    """Return the way to try a service's failed change again as it is."""
+    if _is_changed_by_hand(view, service) or not view.stored_releases(service.stack):
+        verb = "update --force" if service.iteration else "resume"
+        return f"run `stackd service {verb} {service.name}`"
+    if source := source_of(view, service.stack):
+        return f"run `stackd sync {source} --stack {service.stack} --retry`"
+    return "repeat `stackd apply` with `--retry`"

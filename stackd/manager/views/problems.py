@@ -51,6 +51,7 @@ from stackd.manager.views.hints import (
     advice_on_node,
     format_advice,
     retry_command,
+    retry_step,
     rollback_command,
     rolls_back_stack,
     undo_drift_step,
@@ -305,6 +306,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
     )
     if advice is not None:
         return format_advice(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
+    again = f"if the cause is gone, {retry_step(view, service)}"
     match trouble.kind:
         case ConditionKind.WAITING if trouble.task is not None:
             return _next_for_no_node(view, service, trouble.task)
@@ -314,14 +316,16 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             retry = f"fix the reported error and run `stackd service resume {service.name}`, or deploy a version that works"
             return f"{retry}, or roll back with `{rollback_command(view, service)}`" if _has_working_target(service) else retry
         case ConditionKind.PAUSED if not _has_working_target(service):
-            return with_port_switch(view, service, f"deploy a version that works; {logs}")
+            return with_port_switch(view, service, f"deploy a version that works; {logs}; {again}")
         case ConditionKind.PAUSED:
             hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
-            return with_port_switch(view, service, hint)
+            return with_port_switch(view, service, f"{hint}; {again}")
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
             return "deploy the service again; stackd failed to process its current state"
+        case ConditionKind.GIVEN_UP if service.is_deployed_job:
+            return f"{logs}; {again}"
         case ConditionKind.GIVEN_UP:
             return f"{logs}; run `stackd service update --force {service.name}` to restart it"
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import defaultdict
 from types import SimpleNamespace
 
 from stackd.api.rpc.router import RpcRouter, handlers_of
@@ -25,10 +26,14 @@ class Team:
 
     async def start(self, manager, settings, options):
         self.manager, self.source = manager, await PlannedSource(manager).add(**options)
-        runner = SourceRunner(
-            "main", self.source, SourceDeployer(manager.writer, manager.key, off_loop=at_once), VirtualClock()
-        )
-        manager.sources.sync_now = lambda _name, insist, **_: runner.sync_now(force=insist)
+        deployer = SourceDeployer(manager.writer, manager.key, off_loop=at_once)
+        runners = defaultdict(lambda: SourceRunner("main", self.source, deployer, VirtualClock()))
+
+        def sync_now(_name, insist, **_):
+            """Poll with a new runner after each resumption, as the daemon does."""
+            return runners[manager.view.sources["main"].resumed_at].sync_now(force=insist)
+
+        manager.sources.sync_now = sync_now
         handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}
         self.calls = RpcRouter(handlers, access=Authorizer(lambda: manager.view))
         await manager.writer.execute(PutUser(name="ci", role=CI.role, limit=CI.limit, principal=ANN.principal))

@@ -54,7 +54,7 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             shown = [release for release in releases if source in ("", release.source)][:limit]
             print_list(invocation, "RevisionList", shown, lambda wide: _release_table(shown, invocation.now(), wide=wide))
             if not invocation.as_json and (rejected := next((release for release in shown if release.is_held), None)):
-                retry = f"run `stackd rollback {target.stack} --to {rejected.number}` to try that release again"
+                retry = f"run `stackd sync {rejected.source} --stack {target.stack} --retry` to try that release again"
                 click.echo(f"Stack {target.stack} is {AFTER_STACK_ROLLBACK}; {retry}.", err=True)
             return
         if target is not None:

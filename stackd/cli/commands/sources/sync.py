@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import click
 import msgspec
 
-from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultRequest, SyncStacksRequest
+from stackd.api.control.commits import COMMIT_RESULT, RETRY_COMMIT, SYNC_STACKS, CommitResultRequest, SyncStacksRequest
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ProblemView, SourceView, StatusView
@@ -26,6 +26,7 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.problems import format_problems
 from stackd.cli.targets import Resolver, hint_with, source_of
 from stackd.cli.wait.commit import CommitWait, sync_chain
+from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
@@ -39,6 +40,7 @@ _REVISION = 12
         "stackd sync main --wait",
         "stackd sync main --wait --commit 3f2a91c0",
         "stackd sync main --wait --stack shop",
+        "stackd sync main --stack shop --retry",
         "stackd sync --approve-prune",
     )
 )
@@ -61,6 +63,7 @@ _REVISION = 12
     metavar="STACK",
     help="With --wait, repair and wait for only this stack. Can be repeated.",
 )
+@click.option("--retry", is_flag=True, help="Try a paused, failed or rolled back release again. Implies --wait.")
 @yes_option
 @timeout_option
 @output_option("table", "json")
@@ -75,6 +78,7 @@ def sync(
     wait: bool,
     commit: str | None,
     stacks: tuple[str, ...],
+    retry: bool,
     yes: bool,
     timeout: Duration,
 ) -> None:
@@ -88,28 +92,61 @@ def sync(
     With --commit, only the stacks that the commit changed count, and the command also waits for a promotion. A commit that was
     skipped or superseded succeeds only if a later one that still has its changes converges. A user who is limited to some
     stacks waits only for those.
+
+    --retry covers the stacks that you name, or else those of the commit. A completed migration doesn't run again.
     """
+    if retry and not source:
+        raise click.UsageError("--retry requires a source name")
+    wait = wait or retry
     if adopt and not source:
         raise click.UsageError("--adopt requires a source name")
     if (stacks or commit is not None) and not (wait and source):
         raise click.UsageError(f"{'--stack' if stacks else '--commit'} requires --wait and a source name")
-    if stacks and (approve_prune or adopt or abandoned):
-        raise click.UsageError("--stack cannot be combined with --approve-prune, --adopt or --abandon-volume")
+    if (stacks or retry) and (approve_prune or adopt or abandoned):
+        option = "--stack" if stacks else "--retry"
+        raise click.UsageError(f"{option} cannot be combined with --approve-prune, --adopt or --abandon-volume")
     if commit is not None and not re.fullmatch("[0-9a-fA-F]{7,64}", commit):
         raise click.UsageError('--commit needs at least 7 digits of a commit ID, such as "$(git rev-parse HEAD)"')
     request = SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
+    awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
     with invocation.daemon() as daemon, _suggesting_source(daemon, source):
-        if stacks or commit:
-            if stacks:
-                daemon.call(SYNC_STACKS, SyncStacksRequest(source=source, stacks=stacks))
-            else:
-                _sync_commit(daemon, request, (commit or "").lower())
-            awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
-            _wait_for_commit(daemon, invocation, awaited, timeout)
-        elif wait:
-            _sync_and_wait(daemon, invocation, request, timeout)
-        else:
+        if not wait:
             _sync(daemon, invocation, request, yes=yes)
+        elif retry:
+            _sync_awaited(daemon, invocation, request, _retry(daemon, awaited), timeout)
+        else:
+            with explaining_old_failure(daemon, invocation, awaited):
+                _sync_awaited(daemon, invocation, request, awaited, timeout)
+
+
+def _sync_awaited(
+    daemon: Daemon, invocation: Invocation, request: SyncRequest, awaited: CommitResultRequest, timeout: Duration
+) -> None:
+    """Sync and wait for the stacks or the commit that `awaited` names, or else for the whole source."""
+    if awaited.stacks:
+        daemon.call(SYNC_STACKS, SyncStacksRequest(source=awaited.source, stacks=awaited.stacks))
+    elif awaited.commit:
+        _sync_commit(daemon, request, awaited.commit)
+    else:
+        _sync_and_wait(daemon, invocation, request, timeout)
+        return
+    _wait_for_commit(daemon, invocation, awaited, timeout)
+
+
+def _retry(daemon: Daemon, request: CommitResultRequest) -> CommitResultRequest:
+    """Ask for another attempt, and return what to wait for. A poll comes first, because it may bring the correction."""
+    sync_chain(daemon, SyncRequest(source=request.source, only_news=True))
+    try:
+        retried = daemon.call(RETRY_COMMIT, request)
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        message = "cannot use --retry: the manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers") from None
+    click.echo(f"Retrying {', '.join(retried.stacks)}." if retried.stacks else "There is no failed release to retry.", err=True)
+    if retried.later_commit:
+        return msgspec.structs.replace(request, commit=retried.later_commit, stacks=request.stacks or retried.stacks)
+    return request
 
 
 def _sync_commit(daemon: Daemon, request: SyncRequest, commit: str) -> None:

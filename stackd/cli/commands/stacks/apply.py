@@ -25,6 +25,7 @@ from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of
 from stackd.cli.commands.takeover.in_place import InPlaceTakeover
 from stackd.cli.core.confirm import ask, confirm
+from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
     example,
@@ -72,6 +73,7 @@ from stackd.cli.wait.verdict import RolloutExpectation
     help="Keep a failed deployment (default), or revert each stack to its last successfully deployed version.",
 )
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
+@click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")
 @preview_option
 @resolve_option
 @click.option("--dry-run", is_flag=True, help="Only show the changes, as `stackd plan` does.")
@@ -88,6 +90,7 @@ def apply(
     in_place: bool,
     on_failure: str,
     fail_fast: bool,
+    retry: bool,
     preview: Duration,
     resolve_image: str,
     dry_run: bool,
@@ -107,6 +110,8 @@ def apply(
     if (refreshes_images := resolve_image == "always") and in_place:
         raise click.UsageError("--resolve-image always cannot be combined with --in-place, which keeps the containers")
     if dry_run:
+        if retry:
+            raise click.UsageError("--dry-run cannot be combined with --retry")
         if build or resolve_image == "never":
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
         shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
@@ -122,6 +127,7 @@ def apply(
         preview=preview,
         reverts=on_failure == "revert",
         fails_fast=fail_fast,
+        retries=retry,
         asks=not yes,
         waits=not detach,
         author=job.actor,
@@ -197,7 +203,12 @@ def _follow(
     invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation, reverting: str | None
 ) -> None:
     may_revert = None if reverting is None else (lambda one: one.id == reverting)
-    wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
+    try:
+        wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
+    except RolloutFailed as error:
+        if expectation.repeats_failure:
+            error.mark_as_old("from an earlier deployment", "the command with `--retry`")
+        raise
 
 
 def _as_view(problem: Problem) -> WarningView:

@@ -10,7 +10,7 @@ from stackd.engine.admit.commands.releases import differing_stacks
 from stackd.engine.admit.inputs import DeployCommit, RestoreStacks
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import hold_of, is_rejected, without_holds
+from stackd.engine.state.holds import hold_of, is_rejected, retrying, without_holds
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.ownership import source_of
@@ -114,7 +114,7 @@ def free_recovered_groups(draft: Draft) -> None:
         waiting = (hold for hold in source.held_stacks if hold.returns_with)
         freed = {hold.stack for hold in waiting if all(_has_recovered(draft, source, name) for name in hold.returns_with)}
         if freed:
-            draft.put(replace(without_holds(source, freed), resumed_at=draft.now))
+            draft.put(retrying(source, freed, draft.now))
 
 
 def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:

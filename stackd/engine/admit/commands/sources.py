@@ -37,7 +37,7 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import resumed, without_hold_of, without_holds
+from stackd.engine.state.holds import resumed, retrying, without_hold_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.stack_groups import groups_after_push
@@ -211,7 +211,7 @@ def free_stacks(draft: Draft, given: FreeStacks) -> Applied:
     freed = {hold.stack for hold in source.held_stacks}.intersection(given.stacks)
     if not freed:
         return Applied(changed=False)
-    draft.put(msgspec.structs.replace(without_holds(source, freed), resumed_at=draft.now))
+    draft.put(retrying(source, freed, draft.now))
     for stack in sorted(freed):
         draft.event("source.resumed", source.name, f"stack {stack} is tried again", stack=stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

@@ -100,10 +100,11 @@ class RemoveService(Record):
 
 
 class RetryServices(Record):
-    """Command to deploy these services again, if they have failed before any of their new programs started."""
+    """Command to deploy these services again, if they have failed before their new programs started, or `even_if_started`."""
 
     names: tuple[str, ...]
     principal: Principal
+    even_if_started: bool = False
 
 
 class SetStopped(Record):
