@@ -52,7 +52,15 @@ def without_holds(source: Source, stacks: Container[str]) -> Source:
 
 def retrying(source: Source, stacks: Container[str], now: Instant) -> Source:
     """Return a source that submits its commit again, to deploy `stacks`. As at a new commit, other stacks keep their holds."""
-    return replace(without_holds(source, stacks), hold=None, resumed_at=now)
+    pause = source.hold if pauses_as_a_whole(source) else None
+    return replace(without_holds(source, stacks), hold=pause, resumed_at=now)
+
+
+def pauses_as_a_whole(source: Source) -> bool:
+    """Return True if only the pause at a commit protects a rollback, as while a manager has version 1.1."""
+    if source.hold is None:
+        return False
+    return not any(hold.commit == source.hold.commit for hold in source.held_stacks)
 
 
 def without_hold_of(source: Source, commit: str) -> Source:

@@ -12,9 +12,9 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.base.waiting import RESUMPTION
-from stackd.engine.admit.inputs import FreeStacks
+from stackd.engine.admit.inputs import FreeStacks, SuspendSource
 from stackd.engine.state.deferred_changes import stacks_of_source
-from stackd.engine.state.holds import holds_of
+from stackd.engine.state.holds import holds_of, pauses_as_a_whole
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
@@ -95,6 +95,8 @@ class CommitHandlers:
             raise Refused("source.suspended", message, hint=f"run `stackd source resume {source.name}`")
         if not request.commit:
             commit = seen  # a newer one may still be on trial in another source
+        if pauses_as_a_whole(source) and commit == seen:
+            return await self._resume(source, request, caller)
         stacks = stacks_to_retry(view, source, commit, request.stacks)
         if caller.limit is not None:
             stacks = set(filter(caller.limit.covers, stacks))
@@ -108,6 +110,14 @@ class CommitHandlers:
         await retry_stacks(self._writer, failing, caller.principal, even_if_started=True)
         later_commit = seen if freed and seen != commit else ""
         return Retried(stacks=tuple(sorted({*freed, *failing})), later_commit=later_commit)
+
+    async def _resume(self, source: Source, request: CommitResultRequest, caller: Caller) -> Retried:
+        """Retry a commit whose rollback can't be divided by stack."""
+        if focus_of(self._writer.view, source, request.stacks, caller.limit).stacks:
+            message = f"cannot retry single stacks: source {source.name} was rolled back as a whole"
+            raise Refused("source.waits", message, hint=f"to retry all, run `stackd sync {source.name} --retry`")
+        await self._writer.execute(SuspendSource(name=source.name, resume=True, principal=caller.principal))
+        return Retried(stacks=tuple(sorted(stacks_of_source(self._writer.view, source.name))))
 
     async def _find(self, source: Source, request: CommitResultRequest, asked: Focus) -> CommitResultView:
         view = self._writer.view

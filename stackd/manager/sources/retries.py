@@ -20,13 +20,13 @@ from stackd.manager.views.results import changed_stacks
 def stacks_to_retry(view: View, source: Source, commit: str, named: Iterable[str]) -> set[str]:
     """Return the `named` stacks, or else those of `commit`, unless a later commit has asked for another release of them.
 
-    A commit that concerns no stack is judged by all, so it retries all, except for those that a person has rolled back.
+    A commit that concerns no stack is judged by all, so it retries all, except for a person's rollbacks of other commits.
     """
     holds = {hold.stack: hold for hold in holds_of(view, source)}
     own = {*stacks_of_source(view, source.name), *holds}
     stacks = set(named) or changed_stacks(view, source, commit)
     if not stacks:
-        stacks = own - {hold.stack for hold in holds.values() if not hold.is_automatic}
+        stacks = own - {hold.stack for hold in holds.values() if not hold.is_automatic and hold.commit != commit}
     commits = [row.label for row in revisions_of(view, source.name) if not (row.back_from or row.is_partial)]
     status = view.source_statuses.get(source.name)
     if status is not None and status.seen:

@@ -98,3 +98,14 @@ def test_apply_retries_a_paused_update_only_when_asked(tell, tmp_path):
         assert running(team, "wiki_web") == {"bad"}
 
     tell(story)
+
+
+def test_stack_that_was_reverted_for_another_can_return_alone(tell):
+    async def story(team):
+        commit = await team.push(shop=app("bad"), blog=app("app:2"))
+        await team.run("sync main --stack blog --retry", 0)
+        await asyncio.sleep(60)
+        assert (running(team), running(team, "blog_web")) == ({"app:1"}, {"app:2"})
+        await team.wait(commit, 6)
+
+    tell(story, reverts=True)
