@@ -116,7 +116,7 @@ def _newer_fields(kind: type[Record]) -> tuple[_VersionedField, ...]:
     fields = []
     for field in msgspec.structs.fields(kind):
         level = max((meta.extra or {}).get(_KEY, 1) for meta in (msgspec.Meta(), *_annotation_metadata(field.type)))
-        is_nested = any(map(_has_newer, _types_in(field.type) - {kind}))
+        is_nested = any(map(_has_newer, types_in(field.type) - {kind}))
         if level > 1 or is_nested:
             default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
             fields.append(_VersionedField(field.name, level, default, is_nested))
@@ -133,11 +133,11 @@ def _annotation_metadata(annotation: Any) -> list[msgspec.Meta]:
     return [one for one in getattr(annotation, "__metadata__", ()) if isinstance(one, msgspec.Meta)]
 
 
-def _types_in(annotation: Any) -> set[type[Record] | type[enum.Enum]]:
+def types_in(annotation: Any) -> set[type[Record] | type[enum.Enum]]:
     """Return the record and enum types that `annotation` can contain, at any depth of tuples and unions."""
     if isinstance(annotation, type) and issubclass(annotation, Record | enum.Enum):
         return {annotation}
-    return {kind for part in typing.get_args(annotation) for kind in _types_in(part)}
+    return {kind for part in typing.get_args(annotation) for kind in types_in(part)}
 
 
 def _nested_values(value: Any) -> list[Record | enum.Enum]:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, _types_in
+from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import parse_facts
@@ -20,13 +20,13 @@ from tests.released.releases import PROJECT, RECORDED, RELEASES, recorded_level
 def stored_types() -> set[Any]:
     """Return every record type and enum that occurs in the replicated state."""
     found: set[Any] = set()
-    left = list(_types_in(Row))
+    left = list(types_in(Row))
     while left:
         kind = left.pop()
         if kind not in found:
             found.add(kind)
             fields = structs.fields(kind) if issubclass(kind, Record) else ()
-            left += [inner for field in fields for inner in _types_in(field.type)]
+            left += [inner for field in fields for inner in types_in(field.type)]
     return found
 
 
@@ -38,7 +38,7 @@ def recorded_name(kind: type) -> str:
 @pytest.mark.parametrize("release", RELEASES)
 def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
     before = parse_facts((RECORDED / release / "offer.txt").read_text())
-    unmarked, rows, released = [], _types_in(Row), recorded_level(release)
+    unmarked, rows, released = [], types_in(Row), recorded_level(release)
     for kind in stored_types():
         prefixes = (f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")
         is_known = any(name.startswith(prefixes) for name in before)

@@ -8,8 +8,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.ids import NodeId
-from stackd.base.records import Pairs, encode
+from stackd.base.records import Pairs
 from stackd.engine.state.declaration import Declaration, DeclaredNode
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import PrincipalKind, SourceKind
@@ -64,7 +65,7 @@ def stored_entries(view: View) -> dict[str, Any]:
 def fingerprints(view: View, paths: Iterable[str]) -> Pairs:
     """Return a digest of what is stored for each entry."""
     stored = stored_entries(view)
-    return tuple((path, hashlib.sha256(encode(stored.get(path))).hexdigest()[:16]) for path in sorted(paths))
+    return tuple((path, hashlib.sha256(encode_for_digest(stored.get(path))).hexdigest()[:16]) for path in sorted(paths))
 
 
 def drifted_entries(view: View) -> list[str]:

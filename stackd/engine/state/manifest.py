@@ -9,8 +9,9 @@ from __future__ import annotations
 import hashlib
 from typing import ClassVar
 
+from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.ids import BlobDigest, ManifestDigest, SpecDigest
-from stackd.base.records import Pairs, Record, encode
+from stackd.base.records import Pairs, Record
 from stackd.engine.state.values import Owner
 from stackd.spec.stack import External, NetworkSpec, ServiceSettings
 
@@ -70,4 +71,4 @@ class Manifest(Record, tag="manifest"):
 
 
 def manifest_of(stack: StackManifest) -> Manifest:
-    return Manifest(digest=ManifestDigest(hashlib.sha256(encode(stack)).hexdigest()[:32]), stack=stack)
+    return Manifest(digest=ManifestDigest(hashlib.sha256(encode_for_digest(stack)).hexdigest()[:32]), stack=stack)

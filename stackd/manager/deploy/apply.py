@@ -14,8 +14,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
+from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Refused
-from stackd.base.records import encode
 from stackd.engine.admit.commands.previews import preview_id_of
 from stackd.engine.admit.inputs import Applied, ApplyStacks, ForceUpdate
 from stackd.engine.state.environments import DeployEnvironment
@@ -161,7 +161,7 @@ class DeployHandlers:
         )
 
     def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> ApplyStacks:
-        label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
+        label = hashlib.sha256(encode_for_digest(prepared.manifests)).hexdigest()[:12]
         return ApplyStacks(
             label=label,
             stacks=prepared.manifests,

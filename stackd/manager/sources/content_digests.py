@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from stackd.base.records import encode
+from stackd.base.digest_encoding import encode_for_digest
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.image_tags import FixedDigest, no_fixed_digest
@@ -14,7 +14,7 @@ from stackd.spec.load import LoadedStack
 def stack_digest(stack: LoadedStack, sealer: SecretSealer, images: FixedDigest = no_fixed_digest) -> str:
     """Hash a stack with all files that it refers to, and with the digests that a promotion dictates for its `images`."""
     fixed = [images(stack.spec.name, one.name, one.task.container.image) for one in stack.spec.services]
-    return sealer.secret_digest(b"stack" + encode((stack.file, stack.spec, fixed)))
+    return sealer.secret_digest(b"stack" + encode_for_digest((stack.file, stack.spec, fixed)))
 
 
 def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedDigest) -> str:
@@ -23,4 +23,4 @@ def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedD
     stacks |= {one.spec.name: stack_digest(one, sealer, images) for one in (*snapshot.stacks, *snapshot.refused)}
     settings = repr(replace(snapshot.settings, positions={}))
     cluster = sorted(snapshot.cluster_file.files.items()) if snapshot.cluster_file is not None else None
-    return sealer.secret_digest(b"commit" + encode((sorted(stacks.items()), settings, cluster)))
+    return sealer.secret_digest(b"commit" + encode_for_digest((sorted(stacks.items()), settings, cluster)))

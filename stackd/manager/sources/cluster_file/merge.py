@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from stackd.base.records import Pairs, encode, pairs
+from stackd.base.digest_encoding import encode_for_digest
+from stackd.base.records import Pairs, pairs
 from stackd.engine.state.declaration import DeclaredEntry
 from stackd.spec.cluster_file.keys import CONFIGS, FILE_KINDS, REGISTRIES, SECRETS, SETTINGS, Key, Kind, key_of
 
@@ -76,7 +77,7 @@ class EntryMerger:
         return {name: self._digest(value) for name, value in values.items()}
 
     def _digest(self, value: Any) -> str:
-        return self._keyed_hash(b"cluster file" + encode(value))[-_DIGEST_LENGTH:]
+        return self._keyed_hash(b"cluster file" + encode_for_digest(value))[-_DIGEST_LENGTH:]
 
 
 def _by_key(path: str, value: Any) -> list[tuple[Key, Any]]:
