@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import cache, partial
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
@@ -12,12 +13,13 @@ from stackd.engine.state.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_data import describe_data, users_of
-from stackd.engine.state.values import BackupPause, PauseReason
+from stackd.engine.state.values import SYSTEM, BackupPause, PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_arguments
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
 from stackd.manager.volumes.folders import can_back_up
-from stackd.manager.volumes.views import backup_view, paused_warning
+from stackd.manager.volumes.held_stacks import held_stacks, unheld_writers
+from stackd.manager.volumes.views import backup_view, paused_warning, unheld_warning
 
 OVERDUE_NS = HOUR
 """Time after its scheduled start by which a backup must have finished."""
@@ -59,6 +61,7 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     yield from (_pause_problem(pause, service) for pause, service in paused_schedules(view).values())
     yield from _upkeep_problems(view)
     schedules = {one.copy.key: one for one in scheduled_backups(view) if pause_of(view, one) is None}
+    yield from _writer_problems(view, schedules.values())
     for scheduled in schedules.values():
         yield from _unclean_problem(scheduled)
     for copy in view.volumes.values():
@@ -91,6 +94,24 @@ def _link_problem(scheduled: ScheduledBackup, real_path: str) -> ProblemView:
         next=f"use its real path in {scheduled.service.name}: {real_path}",
         remind_daily=True,
     )
+
+
+def _writer_problems(view: View, schedules: Iterable[ScheduledBackup]) -> Iterator[ProblemView]:
+    """Yield a warning for each copy that other owners' tasks can change during its backups. A dump needs no pause."""
+    stacks_held_for = cache(partial(held_stacks, view, SYSTEM))
+    for copy, service, settings in schedules:
+        if settings.before:
+            continue
+        if writers := unheld_writers(view, copy, stacks_held_for(service.stack)):
+            warning = unheld_warning(copy, writers)
+            yield ProblemView(
+                level="know",
+                kind="backup-writers",
+                subject=copy.name,
+                stack=service.stack,
+                what=warning.message,
+                next=warning.hint,
+            )
 
 
 def _unclean_problem(scheduled: ScheduledBackup) -> Iterator[ProblemView]:

@@ -23,7 +23,6 @@ from stackd.manager.views.ignored_keys import ignored_key_warnings
 from stackd.manager.views.ingress import route_warnings
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
-from stackd.manager.volumes.held_stacks import unheld_warnings
 
 MAX_SERVICES_SHOWN = 4
 MAX_NODES_SHOWN = 3
@@ -44,7 +43,6 @@ def warnings_of(view: View, stack: str, *, alone: bool = False) -> tuple[Warning
         *(() if alone else sharing_warnings(view, stack)),
         *host_access_warnings(view, stack),
         *backup_warnings(view, stack),
-        *(() if alone else unheld_warnings(view, stack)),
         *(() if alone else route_warnings(view, stack)),
     )
 

@@ -10,8 +10,9 @@ from stackd.engine.admit.inputs import PutUser, RestartVolumeUsers
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
-from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks, unheld_warnings
+from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks
 from stackd.spec.stack import BackupSettings
 from tests.support.builders.engine import settings
 from tests.unit.engine.test_task_data import FOLDER, NAMED, DataCluster
@@ -47,13 +48,14 @@ def test_a_backup_stops_only_the_users_tasks_and_a_restore_is_refused(own, other
     cluster.rounds(10, SECOND)
     assert cluster.live("files_share") == share
     assert cluster.live("shop_web") != database
-    (warning,) = unheld_warnings(cluster.view, "shop")
-    assert "files_share can write there" in warning.message
+    (warning,) = backup_problems(cluster.view, cluster.view.now)
+    assert "files_share can write there" in warning.what
 
 
 @pytest.mark.parametrize("other", [replace(FOLDER, read_only=True), replace(FOLDER, source="/srv/db2")])
 def test_a_neighbour_that_cannot_write_there_causes_no_warning(other):
-    assert not list(unheld_warnings(neighbours(FOLDER, other).view, "shop"))
+    view = neighbours(FOLDER, other).view
+    assert not list(backup_problems(view, view.now))
 
 
 def test_a_schedule_is_limited_once_a_limited_user_can_change_it():
