@@ -45,9 +45,7 @@ def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
 
 def rolled_back_by(view: View, revision: Revision) -> str:
     """Return the principal that has since rolled back one of a deployment's releases, or ""."""
-    rollbacks = (row for row in view.revisions.values() if row.back_from and row.created_at > revision.created_at)
-    stacks = {stack for row in rollbacks for stack in row.changed or ()}
-    for stack in sorted(stacks.intersection(revision.changed or ())):
+    for stack in revision.changed or ():
         history = view.stored_releases(stack)
         for release in history:
             if release.revision == revision.id and (rollback := rollback_of(history, release)) is not None:
