@@ -1,4 +1,4 @@
-"""Fetches and formats the URLs of a deployment that has converged."""
+"""Fetches and formats the URLs and warnings that follow a deployment."""
 
 from __future__ import annotations
 

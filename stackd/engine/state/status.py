@@ -203,6 +203,8 @@ class Rollout(Record, tag="rollout"):
     """True if `cause` is that a new task didn't listen."""
     handovers: Annotated[tuple[StandbyHandover, ...], since(9)] = ()
     """The replicas that return to their old version if the update fails now."""
+    may_recover: Annotated[bool, since(9)] = False
+    """A failure has paused it (`update.recovery`). Not set for older pauses, so that an upgrade starts no dependent update."""
 
     @property
     def key(self) -> str:

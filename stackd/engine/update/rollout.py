@@ -145,7 +145,9 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
     action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
     if action is FailureAction.CONTINUE:
         return
-    rollout = put_rollout(draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout))
+    rollout = put_rollout(
+        draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout), may_recover=True
+    )
     if rollout.state is RolloutState.ROLLBACK_STARTED:  # a rollback is never rolled back
         put_rollout(draft, rollout, state=RolloutState.ROLLBACK_PAUSED, message=f"rollback paused: {cause}", cause=cause)
         return

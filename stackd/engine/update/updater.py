@@ -22,6 +22,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PAUSED, RolloutState
 from stackd.engine.update.containment import for_empty_slot
 from stackd.engine.update.fitness import Fitness, fitness_of
+from stackd.engine.update.recovery import complete_if_recovered
 from stackd.engine.update.replicas import Phase, Replica, load_replicas, read_replica, read_replicas
 from stackd.engine.update.rollout import open_rollout, put_rollout
 from stackd.engine.update.rollout_messages import describe_completion
@@ -54,8 +55,9 @@ def update(slots: SlotSet) -> None:
     elif rollout.state in PAUSED:
         _withdraw(slots, replicas, rollout.failed)
         replicas = read_replicas(slots)
-        _end_turns(slots, rollout, replicas, is_proven=True)
+        ended, _ = _end_turns(slots, rollout, replicas, is_proven=True)
         _restore_replicas(slots, rollout, replicas)
+        complete_if_recovered(slots, ended, replicas)
     else:
         _advance(slots, rollout, replicas)
 

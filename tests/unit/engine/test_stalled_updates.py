@@ -87,6 +87,22 @@ def test_an_update_goes_on_when_the_node_with_its_data_returns(action: FailureAc
     assert cluster.images() == ["v2"]
 
 
+@pytest.mark.parametrize(("replicas", "state"), [(1, RolloutState.COMPLETED), (2, RolloutState.PAUSED)])
+def test_a_failed_update_completes_only_if_all_replicas_run_it_for_a_minute(replicas: int, state: RolloutState) -> None:
+    cluster = ToyCluster()
+    wanted = settings(replicas, update=config(monitor_ns=5 * SECOND))
+    cluster.run(a_spec("v1"), wanted)
+    cluster.settle()
+    cluster.run(a_spec("v2"), wanted)
+    cluster.until(lambda: "v2" in cluster.images())
+    (new,) = (task for task in cluster.running() if task.spec == cluster.service().spec)
+    cluster.report(new, TaskState.FAILED, exit_code=1)
+    cluster.rounds(55, after_ns=SECOND)
+    assert rollout(cluster).state is RolloutState.PAUSED
+    cluster.rounds(20, after_ns=SECOND)
+    assert rollout(cluster).state is state
+
+
 def test_stalled_update_names_the_task_that_did_not_start() -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=config())
