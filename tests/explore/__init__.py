@@ -1,12 +1,14 @@
 """A search of all short sequences of operations for violations of docs/reference/guarantees.md: `make explore`.
 
-shapes            the stacks that sequences start from      to add one, add it to SHAPES, or an option to OPTIONS
-operations        what users and hosts do                   to add one, decorate it with @operation
-rare_operations   those whose pairs run on few shapes
-checks/           one module for each guarantee             to add one, add its class to CHECKS
-data/             the operations and the world of guarantee 7
-twins             guarantee 10: each history with and without an event from `neighbours`
-run               one sequence: its steps, and what users asked for
-search            enumerates sequences, and shares their prefixes
-world             the cluster as seen from outside, implemented by `simulated` and by `real`
+shapes              the stacks that sequences start from      to add one, add it to SHAPES, or an option to OPTIONS
+operations          what users and hosts do                   to add one, decorate it with @operation
+release_operations  those around a failed release
+rare_operations     those that only the simulator offers
+witness             what is true, judged by the programs and the commits alone
+checks/             one module for each guarantee             to add one, add its class to CHECKS
+data/               the operations and the world of guarantee 7
+twins               guarantee 10: each history with and without an event from `neighbours`
+run                 one sequence: its steps, and what users asked for
+search              enumerates sequences, and shares their prefixes
+world               the cluster as seen from outside, implemented by `simulated` and by `real`
 """

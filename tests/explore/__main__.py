@@ -1,7 +1,7 @@
 """Search short sequences of operations for violations of the guarantees, or replay one scenario. Exits with 1 on a violation.
 
 examples:
-  python -m tests.explore                             pairs of operations on every shape, and the twin runs
+  python -m tests.explore                             triples on the small shapes, pairs on the others, and the twin runs
   python -m tests.explore --shapes twins              only the twin runs
   python -m tests.explore --depth 3                   every triple of release operations on the main shapes
   python -m tests.explore --depth 5 --sample 50       50 random sequences on each shape
@@ -25,7 +25,8 @@ from tests.explore.shapes import MAIN_SHAPES, SHAPES, TWIN_SHAPES, shape_named
 
 GROUPS = {
     "generated": [name for name, shape in SHAPES.items() if shape.is_generated],
-    "features": [name for name, shape in SHAPES.items() if not shape.is_generated],
+    "features": [name for name, shape in SHAPES.items() if not shape.is_generated and not shape.triples],
+    "triples": [name for name, shape in SHAPES.items() if shape.triples],
     "twins": list(TWIN_SHAPES),
 }
 
@@ -140,7 +141,7 @@ def _search(options):
 def main():
     parser = argparse.ArgumentParser("tests.explore", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("scenario", nargs="*", help="a shape and steps to replay")
-    parser.add_argument("--depth", type=int, default=2, help="operations in a sequence (default: 2)")
+    parser.add_argument("--depth", type=int, default=2, help="operations in a sequence (default: 2, on small shapes 3)")
     parser.add_argument("--shapes", type=_shapes, metavar="A,B", help=f"search only these shapes, or {', '.join(GROUPS)}")
     parser.add_argument("--operations", type=_names_from(OPERATIONS), metavar="A,B", help="use only these operations")
     parser.add_argument("--sample", type=int, default=0, metavar="N", help="try N random sequences on each shape")

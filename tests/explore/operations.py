@@ -17,6 +17,7 @@ from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, WINDOW_PERIOD_MINU
 from tests.explore.world import NODES
 
 NO_TIMEOUT = ("--timeout", "0")
+PROMOTION_SECONDS = 40
 REFUSALS = (1, 3)
 """The exit codes of a command that has changed nothing."""
 
@@ -67,8 +68,16 @@ async def accepted(run, *arguments, **options):
 
 
 def push(run, release):
-    run.commits[run.world.push(run.shape.files(release, run.world.program) | run.other_files)] = release
+    files = run.shape.files(release, run.world.program) | run.other_files
+    run.record(run.world.push(files), release)
     run.notify("committed", release)
+    if files == run.files:
+        run.notify("committed_nothing")
+    run.files = files
+    if is_window_open(run):
+        run.admitted = run.newest_commit
+    if run.shape.has_staging and run.shape.has_partner:
+        run.expect_effects_within(PROMOTION_SECONDS)
     if run.shape.has_schedule:
         run.expect_effects_within(62)
 
@@ -88,15 +97,18 @@ async def commit(run, release, *, has_wrong_port=False):
     await deploy(run)
 
 
-async def deploy(run):
+async def deploy(run, *options):
     """Deploy the newest commit as its pipeline would, and begin to wait for the result."""
     source = STAGING if run.shape.has_staging else SOURCE
     if run.shape.is_applied:
-        command = await deploy_files(run, run.shape.files(run.release, run.world.program), *NO_TIMEOUT, deploys_to=source)
+        command = await deploy_files(
+            run, run.shape.files(run.release, run.world.program), *options, *NO_TIMEOUT, deploys_to=source
+        )
         run.applied |= {one.commit: run.release for one in await run.history() if one.id == command.revision}
     else:
-        own = ("--commit", next(reversed(run.commits))) * run.shape.has_neighbour
-        command = await run.stackd("sync", source, "--wait", *own, *NO_TIMEOUT, deploys_to=source)
+        own = ("--commit", run.newest_commit) * run.shape.names_commit
+        command = await run.stackd("sync", source, "--wait", *own, *options, *NO_TIMEOUT, deploys_to=source)
+    command.commit = run.newest_commit
     if command.revision and source == SOURCE:
         run.is_paused = False
 
@@ -105,7 +117,9 @@ async def install(run):
     """Add the sources, and deploy the first commit."""
     shape, add = run.shape, ("source", "add", "--detach", "--git", run.world.repository)
     run.other_files = neighbour_files(run.world.program, Build()) if shape.has_neighbour else {}
-    push(run, Release(Build(), shape.replicas, Build() if shape.has_worker else None))
+    worker = Build() if shape.has_worker else None
+    partner = Build() if shape.has_partner else None
+    push(run, Release(Build(), shape.replicas, worker, partner=partner))
     if shape.is_applied:
         if run.other_files:
             await deploy_files(run, run.other_files, "--detach")
@@ -128,7 +142,7 @@ async def _pass_gate(run):
         return
     for _ in range(30):
         await run.wait(3)
-        if (waiting := await _waiting_commit(run)) == next(reversed(run.commits)):
+        if (waiting := await _waiting_commit(run)) == run.newest_commit:
             await _approve(run, waiting, *("--now",) * (run.shape.gate == "window"))
             return
 
@@ -137,6 +151,8 @@ async def release(run, kind, port_change=0):
     """Commit a new build. A good one also repairs the worker."""
     build = Build(run.next_number(), kind, run.release.build.port + port_change)
     worker = Build() if run.release.worker and kind == "good" else run.release.worker
+    if run.shape.shares_build and kind == "good":
+        worker = build
     await commit(run, run.release._replace(build=build, worker=worker))
 
 
@@ -217,12 +233,14 @@ async def rollback(run):
     run.notify("rolling_back", run.commits[preview.target.commit])
     run.notify("previewed", {change.service for change in preview.changes})
     await accepted(run, "rollback", "--source", SOURCE, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
+    run.rejected[STACK] = run.release
     run.is_paused = False
 
 
 @operation("service-rollback", lambda run: len(run.commits) > 1)
 async def service_rollback(run):
     await accepted(run, "service", "rollback", WEB, "--override", *NO_TIMEOUT)
+    run.has_drift = True
     run.is_paused = False
 
 
@@ -287,6 +305,7 @@ async def approve_older(run):
 
 async def _approve(run, waiting, *options):
     run.notify("approved", run.commits[waiting])
+    run.admitted = waiting
     await run.stackd("approve", SOURCE, waiting, "--yes", *options, *NO_TIMEOUT, deploys_to=SOURCE)
     run.is_paused = False
 
@@ -299,6 +318,7 @@ def is_window_open(run):
 @operation("close-window", is_window_open)
 async def await_next_minute(run):
     await run.wait(math.ceil(60 - run.world.now() % 60))
+    run.admitted = run.newest_commit
 
 
 # Hosts
@@ -312,6 +332,11 @@ def busiest_node(run):
 
 def has_spare_node(run):
     return len(run.away) < len(NODES) - 1
+
+
+def _await_snapshot(run):
+    if run.shape.migrates_rows:
+        run.expect_effects_within(60)  # a snapshot that has failed is tried again after 30 seconds
 
 
 async def _set_drained(run, node, is_drained):
@@ -329,6 +354,7 @@ async def drain(run):
 @operation("activate", lambda run: run.drained)
 async def activate(run):
     await _set_drained(run, min(run.drained), False)
+    _await_snapshot(run)
 
 
 @operation("drain-each", lambda run: not run.away)
@@ -352,6 +378,7 @@ async def lose_node(run):
 async def return_node(run):
     run.lost.remove(node := min(run.lost))
     await run.world.set_powered(node, True)
+    _await_snapshot(run)
 
 
 @operation("kill-task", lambda run: run.serving())

@@ -1,22 +1,19 @@
-"""Operations that only the simulator offers. Each pair with one of them runs on a few shapes, and not on all."""
+"""Operations that only the simulator offers."""
 
 import asyncio
 from functools import partial
 
 from stackd.engine.state.values import Role
 from tests.explore.operations import (
-    NO_TIMEOUT,
-    accepted,
     busiest_node,
     commit,
-    deploy,
     deploy_files,
     has_spare_node,
     operation,
     push,
     release,
 )
-from tests.explore.shapes import SOURCE, STACK, Build, neighbour_files
+from tests.explore.shapes import SOURCE, Build, neighbour_files
 
 OUTAGE_SECONDS = 40
 """Longer than the progress deadline, and than it takes to declare a node down."""
@@ -37,12 +34,6 @@ def rare_operation(name, when=lambda run: True):
 rare_operation("slow-crash", lambda run: run.shape.is_generated)(partial(release, kind="slow-crash"))
 
 
-@rare_operation("redeploy", lambda run: len(run.commits) > 1)
-async def deploy_unchanged_files(run):
-    run.notify("requested_again")
-    await deploy(run)
-
-
 @rare_operation("new-secret")
 async def change_secret(run):
     await commit(run, run.release._replace(secret=f"secret {len(run.commits)}"))
@@ -59,13 +50,6 @@ async def push_many_bad_releases(run):
         push(run, run.release._replace(build=Build(run.next_number(), "unpullable")))
         await run.world.sync(SOURCE)
         await asyncio.sleep(0.01)
-
-
-@rare_operation("stack-rollback", lambda run: len(run.commits) > 1)
-async def roll_back_stack(run):
-    run.notify("rolling_back", None)
-    await accepted(run, "rollback", STACK, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
-    run.is_paused = False
 
 
 @rare_operation("preview")

@@ -1,4 +1,4 @@
-"""The real world: three daemons in network namespaces, a git repository, and shell programs that are observed in /proc."""
+"""The real world: daemons in network namespaces, a git repository, and shell programs that are observed in /proc."""
 
 import asyncio
 import math
@@ -8,7 +8,11 @@ import time
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import msgspec
+
+from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
+from stackd.api.rpc.method import Empty
 from tests.explore.shapes import Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, NODES, UNHEALTHY_SECONDS, Command, Process
 from tests.support.builders.sources import Repository
@@ -21,14 +25,14 @@ _MISSING_MOUNT = {"type": "bind", "source": "/nonexistent/image", "target": "/mn
 
 
 @contextmanager
-def real_world(directory):
-    with cluster_of(len(NODES)) as cluster, ExitStack() as commands:
+def real_world(directory, nodes=NODES):
+    with cluster_of(len(nodes)) as cluster, ExitStack() as commands:
         cluster.form(managers=1)
         yield RealWorld(cluster, directory, commands)
 
 
 class RealWorld:
-    """Implements `World`, without deployment windows and without requests to routes."""
+    """Implements `World`, without deployment windows, requests to routes and a git host."""
 
     def __init__(self, cluster, directory, commands):
         self.repository = str(directory)
@@ -89,6 +93,13 @@ class RealWorld:
     async def call(self, method, request):
         return self._call(method, request)
 
+    async def dashboard(self):
+        with self._manager.client() as client:
+            return msgspec.json.decode(next(iter(client.stream(WATCH_DASHBOARD, Empty()))).news)
+
+    def commit_statuses(self):
+        return {}
+
     def is_deploying(self):
         rollouts = (one.rollout for one in self._call(SERVICES, ListRequest()).items if one.rollout)
         return any(one.state in ("updating", "rollback_started") for one in rollouts) or any(
@@ -102,14 +113,18 @@ class RealWorld:
                 if found := Path(f"/proc/{pid}/environ").read_bytes().partition(marker)[2]:
                     self._observe(int(pid), *found.partition(b"\0")[0].decode().split())
         for task in self._processes.keys() - self._pids.keys():
-            self._processes[task].exit_code = _UNKNOWN_EXIT_CODE
+            process = self._processes[task]
+            process.exit_code = _UNKNOWN_EXIT_CODE
+            process.ended_at = min(process.ended_at, self.now())
         return list(self._processes.values())
 
     def _observe(self, pid, build, task, hostname):
         stack, role = task.partition(".")[0].split("_")
         node = self._cluster.nodes.index(self._cluster.named(hostname))
         process = self._processes.setdefault(task, Process(stack, role, Build.parse(build), node, math.inf))
+        process.slot = task.rpartition(".")[0]
         process.exit_code = None
+        process.ended_at = math.inf
         self._pids.setdefault(task, []).append(pid)
         if os.path.exists(f"/proc/{pid}/root/{_HEALTHY}"):
             process.healthy_at = min(process.healthy_at, self.now())

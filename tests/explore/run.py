@@ -1,12 +1,14 @@
 """One sequence of operations on one shape: it begins with a converged stack, and ends with a corrected file."""
 
 import asyncio
+from collections import Counter
 from typing import NamedTuple
 
 from stackd.api.control.service import HISTORY, HistoryRequest
-from tests.explore.operations import OPERATIONS, NotApplicable, correct, install
+from tests.explore.operations import OPERATIONS, PROMOTION_SECONDS, NotApplicable, correct, install
 from tests.explore.shapes import SOURCE, STACK, WEB
-from tests.explore.world import NODES
+from tests.explore.witness import Witness
+from tests.explore.world import KILLED, NODES, REPORT_SECONDS
 
 MID_FLIGHT_SECONDS = 4
 """By then, a migration is running, or one replica is replaced and the next is starting."""
@@ -37,6 +39,19 @@ class Step(NamedTuple):
         return cls(name, int(delay or MID_FLIGHT_SECONDS) if plus else 0)
 
 
+class Push(NamedTuple):
+    """When a commit was pushed, the stacks that it changed, and whether a service had been changed by hand or stopped.
+
+    `overlays` are the stacks of which it changed only another environment's files.
+    """
+
+    at: float
+    stacks: tuple[str, ...]
+    met_drift: bool
+    met_stop: bool
+    overlays: tuple[str, ...] = ()
+
+
 class Run:
     """Performs steps in a world, remembers what users asked for, and passes events to the checks.
 
@@ -44,16 +59,28 @@ class Run:
     `other_files` are the repository's files outside the stack. `violations` has the first violation of each rule.
     """
 
-    def __init__(self, shape, world, checks=(), trace=None):
+    def __init__(self, shape, world, checks=(), trace=None, quiet_seconds=QUIET_SECONDS):
         self.shape, self.world = shape, world
         self.steps, self.commands, self.commits, self.violations = [], [], {}, {}
         self.applied, self.other_files = {}, {}
         self.drained, self.lost, self.retired = set(), set(), set()
+        self.pushes = {}
+        self.files = {}
+        self.manual_builds = []
+        self.rejected = {}
+        """The release from which a person has rolled each stack back, until its files change or somebody retries it."""
+        self.admitted = ""
+        """The newest commit that has met an approval or an open window."""
+        self.witness = Witness(self)
+        self.has_drift = False
+        self.is_worker_stopped = False
         self.is_paused = False
         self.is_stopped = False
         self.is_settled = False
         self._trace = trace
+        self._quiet_seconds = quiet_seconds
         self._waiting = []
+        self._dashboard = None
         self._busy_until = 0
         self._quiet = (None, 0)
         self._checks = [check(self) for check in checks if check.applies_to(shape)]
@@ -65,14 +92,37 @@ class Run:
         return next(reversed(self.commits.values()))
 
     @property
+    def newest_commit(self):
+        return next(reversed(self.commits))
+
+    @property
+    def builds(self):
+        """Return every build that a user has asked for."""
+        releases = self.commits.values()
+        partners = [release.partner for release in releases if release.partner]
+        return [*(release.build for release in releases), *partners, *self.manual_builds]
+
+    @property
     def away(self):
         return self.drained | self.lost | self.retired
 
     def next_number(self):
-        return max(one.build.number for one in self.commits.values()) + 1
+        return max(build.number for build in self.builds) + 1
 
     def release_of(self, revision):
         return self.applied.get(revision.commit) or self.commits.get(revision.commit)
+
+    def group_of(self, stack):
+        """Return the stacks that were committed together with this one's last change, or with those still waiting then."""
+        started = {process.build for process in self.world.processes() if process.stack == stack}
+        group = set()
+        for commit, push in reversed(self.pushes.items()):
+            if stack not in push.stacks:
+                continue
+            if group and self.commits[commit].build_of(stack) in started:
+                break
+            group.update(push.stacks)
+        return group
 
     def has_done(self, *names):
         return any(step.name in names for step in self.steps)
@@ -115,7 +165,25 @@ class Run:
         listed = await self.world.call(HISTORY, HistoryRequest(source="" if self.shape.is_applied else source))
         return [one for one in listed.items if one.id and (one.source or STACK in one.stacks)]
 
+    async def dashboard(self):
+        """Return the dashboard's data for a settled cluster. All checks share one request."""
+        if self._dashboard is None:
+            self._dashboard = await self.world.dashboard()
+        return self._dashboard
+
     # Events
+
+    def record(self, commit, release):
+        """Remember a commit. A change of a stack's files ends its rollback and its drift."""
+        stacks = self.shape.stacks
+        if self.commits:
+            stacks = tuple(stack for stack in stacks if release.part(stack) != self.release.part(stack))
+        self.commits[commit] = release
+        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped)
+        for stack in stacks:
+            self.rejected.pop(stack, None)
+        if STACK in stacks:
+            self.has_drift = False
 
     def log(self, *words):
         if self._trace:
@@ -134,7 +202,9 @@ class Run:
     async def stackd(self, *arguments, deploys_to=""):
         """Start a command. If it creates a revision of the source `deploys_to`, its exit code is about that revision."""
         known = {one.id for one in await self.history(deploys_to)} if deploys_to else ()
+        started_at = self.world.now()
         command = await self.world.start(*arguments)
+        command.started_at = started_at
         if deploys_to:
             command.revision = next((one.id for one in reversed(await self.history(deploys_to)) if one.id not in known), "")
         self.commands.append(command)
@@ -155,19 +225,36 @@ class Run:
                 for check in self._checks:
                     await check.command_ended(command)
             is_deploying = self._waiting or (self.world.is_deploying() and not self.is_stopped)
-            is_busy = self.running("migrate") or (is_deploying and not self.is_paused)
+            is_busy = self.running("migrate") or (is_deploying and not self.is_paused) or not self.world.processes()
             serving, (before, quiet) = [one for one in self.serving() if "crash" not in one.build.kind], self._quiet
             self._quiet = (serving, 0 if is_busy or serving != before else quiet + 1)
 
-    async def settle(self, quiet_seconds=QUIET_SECONDS):
+    def _watched_until(self):
+        """Return the end of the monitor periods of restarted tasks. Each crash doubles the period, up to a minute more."""
+        crashes = Counter()
+        until = 0
+        for process in self.world.processes():
+            count = crashes[process.slot, process.build]
+            if process.exit_code == KILLED:
+                crashes[process.slot, process.build] += 1
+            elif count and process.exit_code is None and process.build.is_good and process.healthy_at <= self.world.now():
+                period = min(self.shape.monitor * 2**count, self.shape.monitor + 60)
+                if any(command.exit_code for command in self.commands):  # a failed update needs a minute to recover
+                    period = max(period, 60)
+                until = max(until, process.healthy_at + period + REPORT_SECONDS)
+        return until
+
+    async def settle(self, quiet_seconds=None):
         """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""
         if self.is_settled:
             return
+        quiet_seconds = quiet_seconds or self._quiet_seconds
         while self.world.now() < self._busy_until + PATIENCE_SECONDS + 4 * self.shape.delay:
-            if self._quiet[1] >= quiet_seconds and self.world.now() >= self._busy_until:
+            if self._quiet[1] >= quiet_seconds and self.world.now() >= max(self._busy_until, self._watched_until()):
                 break
             await self.wait(1)
         self.is_settled = True
+        self._dashboard = None
         for one in reversed(await self.history("") if self._trace else ()):
             self.log("history:", one.source, *(self.release_of(one) or ())[:1], one.result, one.message)
         for check in self._checks:
@@ -180,7 +267,7 @@ class Run:
         for name in self.shape.prelude:
             await self.settle()
             await self.perform(Step(name))
-        self.expect_effects_within(40 * (self.shape.has_staging and not self.shape.gate))
+        self.expect_effects_within(PROMOTION_SECONDS * (self.shape.has_staging and not self.shape.gate))
         await self.settle()
         assert [one.build for one in self.serving()] == [self.release.build] * self.shape.replicas, self.commands
 
@@ -205,7 +292,7 @@ class Run:
         if self.is_stopped:
             await self.perform(Step("start"))
             await self.settle()
-        if self.steps[-1].name not in ("good", "new-port") or self.shape.gate:
+        if self.steps[-1].name not in ("good", "new-port", "both-good") or self.shape.gate:
             await self._act(Step("correct"), correct)
             await self.settle(quiet_seconds=2)
 

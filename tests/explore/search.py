@@ -11,6 +11,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from stackd.simulation.loop import VirtualLoop
+from tests.explore import rare_operations, release_operations  # noqa: F401  # they register operations
 from tests.explore.checks import CHECKS
 from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
 from tests.explore.data.migrations import MigratedWorld
@@ -19,9 +20,8 @@ from tests.explore.data.world import DataWorld
 from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import call_in_copy, reports_of
-from tests.explore.rare_operations import RARE_OPERATIONS
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
-from tests.explore.shapes import NAMED, SHAPES, shape_named
+from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, shape_named
 from tests.explore.simulated import SimulatedWorld
 
 LONGEST_DELAY_SECONDS = 16
@@ -30,10 +30,19 @@ LOSS, LOSS_SPREAD = Step("lose-all"), 6
 """The rebuild that follows each sequence with rows. In a spread search, it follows one of this many pairs."""
 
 USUAL_OPERATIONS = {"good", "crash", "unreachable", "rollback"}
-"""The operations of which every shape of the usual service gets all pairs."""
+"""The operations of which every shape without rows or members gets all pairs."""
 
-SPREAD = sum(shape.is_generated for shape in SHAPES.values())
-"""A pair of operations that isn't tried everywhere is tried on one of this many shapes."""
+SPREAD = 96
+"""A shape gets one of this many pairs that aren't tried everywhere. That many consecutive seeds cover them all."""
+
+RELEASE_SPREAD = 4
+"""The same for pairs of release operations, of which the main shapes get all."""
+
+DATA_SPREAD = 6
+"""The same for the shapes with rows or members, which offer fewer operations."""
+
+CORRECTION_SPREAD = 8
+"""One of this many sequences that need no correction still ends with one."""
 
 
 class Result(NamedTuple):
@@ -127,17 +136,30 @@ class Search:
         with no_predictions, simulation(shape, self.seed) as (run, advance):
             _Walk(self, run, advance, report).start()
 
+    def depth_on(self, shape):
+        if shape.triples and self.is_spread and self.depth == 2:
+            return 3
+        return self.depth
+
     def includes(self, shape, steps):
-        """Return True if the enumeration tries these steps on this shape. Another seed spreads the pairs differently."""
-        names = {step.name for step in steps}
-        is_common = names <= set(RELEASE_OPERATIONS) if shape.is_generated else names.isdisjoint(RARE_OPERATIONS)
-        if shape.members and self.is_spread:  # the two forms share the pairs
-            return (zlib.crc32(repr(steps).encode()) + self.seed) % 2 == (shape.members == "group")
-        if shape.is_usual:
-            is_common = names <= USUAL_OPERATIONS
-        if is_common or not self.is_spread or shape.name not in SHAPES:
+        """Return True if the enumeration tries these steps on this shape."""
+        if not self.is_spread or shape.name not in SHAPES:
             return True
-        return (zlib.crc32(repr(steps).encode()) + self.seed + list(SHAPES).index(shape.name)) % SPREAD == 0
+        if shape.triples:
+            return len(steps) < 3 or not any(step.delay for step in steps)
+        names = {step.name for step in steps}
+        if shape.has_rows or shape.members:
+            return self.draws(shape, steps, DATA_SPREAD)
+        if names <= USUAL_OPERATIONS:
+            return True
+        if names <= set(RELEASE_OPERATIONS) and not shape.is_usual:
+            return shape.name in MAIN_SHAPES or self.draws(shape, steps, RELEASE_SPREAD)
+        return self.draws(shape, steps, SPREAD)
+
+    def draws(self, shape, choice, spread):
+        """Return True for one of `spread` consecutive shapes, and for one of as many consecutive seeds."""
+        place = list(SHAPES).index(shape.name) if shape.name in SHAPES else 0
+        return (zlib.crc32(repr(choice).encode()) + self.seed + place) % spread == 0
 
 
 class _Walk:
@@ -159,6 +181,7 @@ class _Walk:
         allowed = MEMBER_OPERATIONS if self._run.shape.members else allowed
         if self._run.shape.data_mount != NAMED:
             allowed = WITHOUT_BACKUPS | NEIGHBOURS
+        allowed = self._run.shape.triples or allowed
         names = (name for name in self._search.operations if name in allowed)
         return [name for name in names if OPERATIONS[name].is_possible(self._run)]
 
@@ -186,10 +209,23 @@ class _Walk:
         if self._steps[-1] == LOSS:
             self._advance(self._run.settle(quiet_seconds=1))
             return
+        self._advance(self._run.settle())
         if self._run.shape.has_rows and self._is_turn_for_loss():
-            self._advance(self._run.settle())
             self._branch(self._perform, LOSS)
-        self._advance(self._run.finish())
+        if self._is_turn_for_correction():
+            self._advance(self._run.finish())
+
+    def _is_turn_for_correction(self):
+        """Return True if something is broken, and otherwise for a sample: the correction is half of a sequence's cost."""
+        run = self._run
+        if not self._search.is_spread or self._search.sample:
+            return True
+        is_up = len(run.serving()) == run.release.replicas and "web" in run.witness.working_builds(STACK)
+        if run.away or not is_up:
+            return True
+        if not run.shape.triples and not run.witness.works_as(run.release, STACK):
+            return True
+        return self._search.draws(run.shape, ("correct", self._steps), CORRECTION_SPREAD)
 
     def _is_turn_for_loss(self):
         if not self._search.is_spread or self._search.sample or len(self._steps) == 1:
@@ -202,7 +238,9 @@ class _Walk:
 
     def _enumerate(self, step):
         self._perform(step)
-        for delay in (MID_FLIGHT_SECONDS, 0) if len(self._steps) < self._search.depth else ():
+        if len(self._steps) >= self._search.depth_on(self._run.shape):
+            return
+        for delay in (MID_FLIGHT_SECONDS, 0):
             self._advance(self._run.wait(delay) if delay else self._run.settle())
             for name in self._possible():
                 if self._search.includes(self._run.shape, (*self._steps, Step(name, delay))):

@@ -46,7 +46,7 @@ class Build(NamedTuple):
 
 
 class Release(NamedTuple):
-    """What one commit asks for. `worker` is the build of a second service, if there is one."""
+    """What one commit asks for. `worker` is the build of a second service, and `partner` that of a second stack."""
 
     build: Build
     replicas: int
@@ -54,6 +54,16 @@ class Release(NamedTuple):
     worker_name: str = "worker"
     secret: str = ""
     has_wrong_port: bool = False
+    partner: Build | None = None
+
+    def build_of(self, stack):
+        return self.partner if stack == NEIGHBOUR else self.build
+
+    def part(self, stack):
+        """Return what the commit says about one stack."""
+        if stack == NEIGHBOUR:
+            return self.partner
+        return self._replace(partner=None)
 
     @property
     def is_good(self):
@@ -83,10 +93,16 @@ class Shape:
     has_check: bool = True
     has_volume: bool = False
     has_neighbour: bool = False
+    has_partner: bool = False
+    """The second stack is part of each release, whereas a neighbour is somebody else's."""
     is_applied: bool = False
+    names_commit: bool = False
+    """Its pipeline runs `sync --wait` with `--commit`."""
     has_route: bool = False
     has_canary: bool = False
     has_worker: bool = False
+    shares_build: bool = False
+    """A good release gives the worker the build of `web`."""
     has_database: bool = False
     has_migration: bool = False
     has_smoke_test: bool = False
@@ -105,6 +121,12 @@ class Shape:
     reverts: bool = False
     gate: str = ""
     prelude: tuple[str, ...] = ()
+    triples: tuple[str, ...] = ()
+    """If set, the shape offers only these operations, and the search tries all their triples."""
+
+    @property
+    def stacks(self):
+        return (STACK, NEIGHBOUR) if self.has_partner else (STACK,)
 
     @property
     def is_generated(self):
@@ -134,8 +156,12 @@ class Shape:
         if release.secret:
             stack["secrets"] = {"token": {"file": "./token"}}
             stack["services"]["web"]["secrets"] = ["token"]
-        secret = {f"{STACK}/token": release.secret} if release.secret else {}
-        return {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())} | secret
+        files = {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
+        if release.secret:
+            files[f"{STACK}/token"] = release.secret
+        if release.partner:
+            files |= neighbour_files(program, release.partner)
+        return files
 
     def services(self, release, program):
         build, update = release.build, {"progress_deadline": f"{DEADLINE_SECONDS}s"}
@@ -200,7 +226,7 @@ class Shape:
             rules = {"windows": [{"from": f"00:{minute:02}", "to": f"00:{minute + 1:02}"} for minute in minutes]}
         if self.has_staging:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
-        if self.has_neighbour:
+        if self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
 
@@ -274,6 +300,15 @@ def _usual():
         yield Shape(name, replicas=1, is_usual=True, has_route=True, has_check=False, **options, **safe)
 
 
+def _small(name, operations, **options):
+    return Shape(name, triples=("good", *operations.split()), **({"replicas": 1} | options))
+
+
+def _pair(name, operations, **options):
+    operations = f"both-crash partner-crash partner-good {operations}"
+    return _small(name, operations, has_partner=True, names_commit=True, reverts=True, **options)
+
+
 def shape_named(name):
     """Return a listed shape, or `web` with any options. Raises ValueError."""
     if listed := SHAPES.get(name) or TWIN_SHAPES.get(name):
@@ -313,11 +348,37 @@ SHAPES = {
         *_usual(),
         Shape("members", members="slots", has_volume=True),
         Shape("group", members="group", has_volume=True),
+        _small("pausing", "crash crash-loop unlucky git-revert redeploy stack-rollback service-rollback update-crash"),
+        _small(
+            "rolling-back",
+            "crash unlucky git-revert readme empty redeploy retry rollback service-rollback",
+            failure_action="rollback",
+        ),
+        _small(
+            "reverting",
+            "crash bad-service git-revert stack-rollback service-rollback update-good stop-worker",
+            has_worker=True,
+            shares_build=True,
+            reverts=True,
+            names_commit=True,
+        ),
+        _small(
+            "migrating",
+            "unlucky unlucky-migration git-revert readme empty retry stack-rollback",
+            has_migration=True,
+            reverts=True,
+        ),
+        _small("applying", "crash git-revert redeploy stack-rollback service-rollback", is_applied=True, reverts=True),
+        _small("retrying", "unlucky redeploy retry stack-rollback", replicas=2, is_applied=True),
+        _pair("pair", "both-good git-revert empty retry partner-rollback"),
+        _pair("pair-window", "open-window", gate="window"),
+        _pair("pair-approval", "approve retry", gate="approval"),
+        _pair("pair-staged", "staging-only", has_staging=True),
     )
 }
 
 TWIN_SHAPES = {
-    name: Shape(name, replicas=1, has_neighbour=True, **options)
+    name: Shape(name, replicas=1, has_neighbour=True, names_commit=True, **options)
     for name, options in {
         "twin": {},
         "twin-rollback": {"failure_action": "rollback"},

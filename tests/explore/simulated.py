@@ -11,8 +11,9 @@ from unittest import mock
 
 import msgspec
 
+from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import SYNC, SyncRequest
-from stackd.api.rpc.method import Caller
+from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
@@ -29,15 +30,18 @@ from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.notify.pending import statuses_due, with_statuses
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.notify.commit_status import Outcome
 from stackd.simulation.cluster import PACE, SimulatedCluster
 from stackd.simulation.host import ImageBehaviour
+from stackd.simulation.loop import VirtualClock
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
 from tests.explore import virtual_cli
-from tests.explore.shapes import NEIGHBOUR, Build
+from tests.explore.shapes import NEIGHBOUR, SOURCE, Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
 from tests.support.builders.planned_source import text_tree
 
@@ -84,8 +88,23 @@ class MemoryRepository:
         commit = commit or next(reversed(self._commits))
         if (commit, environment) not in self._snapshots:
             reader = self._readers.setdefault(environment, StackReader({}, named_environment=environment))
-            self._snapshots[commit, environment] = reader.read(text_tree(self._commits[commit]), "ops").snapshot(commit)
+            snapshot = reader.read(text_tree(self._commits[commit]), "ops").snapshot(commit)
+            self._snapshots[commit, environment] = replace(
+                snapshot,
+                has_files_of=partial(self._have_same_files, commit),
+                stacks_of=partial(self._stacks_of, commit),
+                stacks_at=self._stacks_at,
+            )
         return self._snapshots[commit, environment]
+
+    def _stacks_of(self, commit, environment):
+        return self._snapshot(commit, environment).stacks
+
+    async def _stacks_at(self, commit):
+        return partial(self._stacks_of, commit)
+
+    async def _have_same_files(self, commit, other):
+        return self._commits.get(commit) == self._commits.get(other)
 
     def cluster_snapshot(self, *_):
         """Return the newest commit of the branch that has only the cluster file."""
@@ -118,11 +137,15 @@ class SimulatedWorld:
         self.definitions = {}
         self.published_at = {}
         """The time at which the registry gets the images of a late build, by the build's number."""
+        self.obstructed = set()
+        """The pairs of role and build whose processes fail for now."""
         self._shape = shape
         self._git = MemoryRepository()
         self._processes = {}
         self._broken_until = {}
         self._tasks = []
+        self._commit_statuses = {}
+        self._posted = ()
         self._manager = self.cluster.managers[0]
         self._manager.controllers = self._wire_manager
         if not checks_invariants:
@@ -250,6 +273,19 @@ class SimulatedWorld:
         await asyncio.sleep(0.02)
         return command
 
+    async def dashboard(self):
+        async with aclosing(self._handlers[WATCH_DASHBOARD](Empty(), _USER)) as updates:
+            return msgspec.json.decode((await anext(updates)).news)
+
+    def commit_statuses(self):
+        """Post the statuses that are due, as the manager's sender would, and return all that the git host has."""
+        view = self.cluster.view
+        if source := view.sources.get(SOURCE):
+            for status, record in statuses_due(view, source, self._posted, VirtualClock().now()):
+                self._posted = with_statuses(self._posted, [record])
+                self._commit_statuses[status.commit] = "converged" if status.outcome is Outcome.DONE else str(status.outcome)
+        return self._commit_statuses
+
     def _told_routes(self):
         return [route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites]
 
@@ -324,7 +360,8 @@ class SimulatedWorld:
 
     def _on_start(self, host, container):
         role, build = _parse_image(container.image)
-        if is_broken := self.now() < self._broken_until.get((role, build), 0):
+        is_broken = (role, build) in self.obstructed or self.now() < self._broken_until.get((role, build), 0)
+        if is_broken:
             container.healthy_at += _NEVER * ("healthcheck" in self.program(role, build))
             self._loop.call_later(1, host.end, container, 137)
         never_serves = is_broken or build.kind in ("crash", "unreachable")
@@ -340,6 +377,7 @@ class SimulatedWorld:
     def _on_exit(self, _host, container):
         process = self._processes[container.task_id]
         process.exit_code = container.exit_code
+        process.ended_at = self.now()
         if process.healthy_at > self.now():
             process.healthy_at = math.inf
         self.listener("exited", process)

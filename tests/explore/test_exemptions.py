@@ -8,7 +8,10 @@ import pytest
 DOCS = Path(__file__).parents[2] / "docs"
 MODULES = sorted(Path(__file__).with_name("checks").glob("*.py"))
 
-FACTS = {"commands", "commits", "history", "log", "release", "release_of", "running", "serving", "shape", "violations", "world"}
+FACTS = {
+    *("builds", "commands", "commits", "group_of", "newest_commit", "pushes", "rejected", "release", "release_of"),
+    *("dashboard", "history", "log", "running", "serving", "shape", "violations", "witness", "world"),
+}
 """What a check may read from its `Run` anywhere. The rest says how the cluster was disturbed, which is an excuse."""
 
 EXEMPTIONS = {"self.exempt", "self.is_stopped", "self.awaits_data"}

@@ -4,11 +4,10 @@ from itertools import combinations, product
 
 import pytest
 
-from tests.explore.operations import OPERATIONS
-from tests.explore.rare_operations import RARE_OPERATIONS
+from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS
 from tests.explore.run import MID_FLIGHT_SECONDS, Step
-from tests.explore.search import Search
-from tests.explore.shapes import OPTIONS, SHAPES, Shape, shape_named
+from tests.explore.search import SPREAD, Search
+from tests.explore.shapes import MAIN_SHAPES, OPTIONS, SHAPES, Shape, shape_named
 
 GENERATED = [shape for shape in SHAPES.values() if shape.is_generated]
 
@@ -33,9 +32,24 @@ def test_a_name_selects_any_options():
         shape_named("web.dokcer")
 
 
-def test_each_pair_of_operations_gets_a_generated_shape_and_each_basic_pair_all_others():
-    search = Search(tuple(OPERATIONS), is_spread=True)
-    for first, second, delay in product(OPERATIONS, OPERATIONS, (0, MID_FLIGHT_SECONDS)):
+@pytest.mark.parametrize("shape", ["pipeline", "usual", "data"])
+def test_consecutive_seeds_together_try_each_pair_on_a_shape(shape):
+    searches = [Search(tuple(OPERATIONS), seed=seed, is_spread=True) for seed in range(SPREAD)]
+    for first, second, delay in product(OPERATIONS, ("sick", "drain"), (0, MID_FLIGHT_SECONDS)):
         steps = (Step(first), Step(second, delay))
+        assert any(search.includes(SHAPES[shape], steps) for search in searches)
+
+
+def test_each_pair_of_release_operations_gets_the_main_shapes_and_a_generated_one():
+    search = Search(tuple(OPERATIONS), is_spread=True)
+    for first, second, delay in product(RELEASE_OPERATIONS, RELEASE_OPERATIONS, (0, MID_FLIGHT_SECONDS)):
+        steps = (Step(first), Step(second, delay))
+        assert all(search.includes(SHAPES[name], steps) for name in MAIN_SHAPES)
         assert any(search.includes(shape, steps) for shape in GENERATED)
-        assert search.includes(SHAPES["pipeline"], steps) or {first, second} & RARE_OPERATIONS
+
+
+def test_a_small_shape_gets_all_triples_of_its_operations():
+    search = Search(tuple(OPERATIONS), is_spread=True)
+    for shape in filter(lambda shape: shape.triples, SHAPES.values()):
+        assert search.depth_on(shape) == 3
+        assert all(search.includes(shape, steps) for steps in product(map(Step.parse, shape.triples), repeat=3))

@@ -1,5 +1,6 @@
 """A cluster as users and hosts see it. The basic operations use only this interface, so they run on real daemons too."""
 
+import math
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -10,6 +11,12 @@ NODES = (0, 1, 2)
 
 HEALTHY_SECONDS, UNHEALTHY_SECONDS, MIGRATION_SECONDS = 2, 12, 6
 """The time until a good build passes its health check, until a sick one is stopped by it, and that a migration takes."""
+
+REPORT_SECONDS = 4
+"""Enough for a regular health check on Docker, and its report."""
+
+CRASHED, STOPPED, KILLED = 1, 143, 137
+"""The exit codes of a bad build, of a process that stackd has stopped, and of one that was killed or lost with its node."""
 
 
 @dataclass
@@ -24,6 +31,7 @@ class Process:
     exit_code: int | None = None
     slot: str = ""
     secret: str = ""
+    ended_at: float = math.inf
 
     def __str__(self):
         return f"{self.stack}_{self.role} {self.build} on node {self.node}"
@@ -40,12 +48,17 @@ class Definition(NamedTuple):
 
 @dataclass
 class Command:
-    """A run of the `stackd` command. `exit_code` is None while it runs. `revision` is the deployment that it waits for."""
+    """A run of the `stackd` command. `exit_code` is None while it runs.
+
+    `commit` is the commit that its user wants deployed, and `revision` is the deployment that stackd has made of it.
+    """
 
     arguments: tuple[str, ...]
     exit_code: int | None = None
     output: str = ""
     revision: str = ""
+    commit: str = ""
+    started_at: float = 0
 
     def __str__(self):
         return f"`stackd {' '.join(self.arguments)}`"
@@ -67,6 +80,12 @@ class World(Protocol):
 
     async def call(self, method, request):
         """Call the manager's API."""
+
+    async def dashboard(self) -> dict:
+        """Return the tables that a browser gets when it opens the dashboard."""
+
+    def commit_statuses(self) -> dict[str, str]:
+        """Return what the git host shows for each commit in production. A success is "converged"."""
 
     def processes(self) -> list[Process]:
         """Return every process that was ever started, oldest first."""

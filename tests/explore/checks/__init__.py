@@ -7,18 +7,25 @@ from tests.explore.checks.availability import Availability
 from tests.explore.checks.corrections import Corrections
 from tests.explore.checks.data import Data
 from tests.explore.checks.gates import Gates, Previews
+from tests.explore.checks.health import Health
 from tests.explore.checks.hints import Hints
+from tests.explore.checks.holds import Holds, Retries
 from tests.explore.checks.migrations import Migrations
 from tests.explore.checks.quorum import Quorum
 from tests.explore.checks.rebuilds import Rebuilds
 from tests.explore.checks.requests import Requests
 from tests.explore.checks.restores import Restores
 from tests.explore.checks.results import Results
+from tests.explore.checks.reverts import Groups, Reverts
 from tests.explore.checks.rollbacks import Rollbacks
 from tests.explore.checks.stops import Stops
+from tests.explore.checks.verdicts import Verdicts
+
+JUDGE = (Results, Verdicts, Health, Reverts, Groups, Holds, Retries)
+"""The checks that need no events from the simulator, and so also run on real daemons."""
 
 CHECKS = (
-    Results,
+    *JUDGE,
     Availability,
     Corrections,
     Rollbacks,

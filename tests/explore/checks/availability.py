@@ -2,11 +2,9 @@
 
 import math
 
-from tests.explore.checks.check import KILLED, Check
+from tests.explore.checks.check import Check
 from tests.explore.shapes import STACK
-
-REPORT_SECONDS = 4
-"""Enough for a regular health check on Docker, and its report."""
+from tests.explore.world import KILLED, REPORT_SECONDS
 
 
 class Availability(Check):
@@ -32,14 +30,16 @@ class Availability(Check):
         return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "Start-first needs room for both")
 
     def _has_failed(self):
-        return not all(one.is_good for one in self.run.commits.values())
+        if self.exempt(self.run.has_done("unlucky"), "one of its new tasks is killed"):
+            return True
+        return not all(one.is_good for one in (*self.run.commits.values(), *self.run.builds))
 
     def _allowance(self):
         """Return how many replicas the releases so far may cost."""
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
-        if self.exempt(self.run.has_done("slow-crash"), "The failure must show"):
+        if self.exempt(self.run.has_done("slow-crash", "crash-loop"), "The failure must show"):
             return batch if shape.delay else math.inf
         return batch if self._stops_first() else 0
 

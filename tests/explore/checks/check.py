@@ -2,8 +2,7 @@
 
 from itertools import pairwise
 
-STOPPED, KILLED = 143, 137
-"""The exit codes of a process that stackd has stopped, and of one that was killed or lost with its node."""
+from tests.explore.shapes import STACK
 
 PLANNED_WORK = ("drain", "drain-each", "relabel")
 """The operations that take tasks off a node that still works."""
@@ -16,6 +15,7 @@ class Check:
 
     def __init__(self, run):
         self.run, self.shape, self.world = run, run.shape, run.world
+        self.witness = run.witness
 
     @staticmethod
     def applies_to(shape):
@@ -37,6 +37,33 @@ class Check:
 
     def is_stopped(self):
         return self.exempt(self.run.is_stopped, "A stopped stack stores commits, but runs nothing")
+
+    def is_worker_stopped(self):
+        return self.exempt(self.run.is_worker_stopped, "or the service is stopped", "reference/commands.md")
+
+    def is_gated(self, stack=STACK):
+        """Return True if the newest commit has yet to be let into this stack in production."""
+        is_good = all(self.run.release.part(member).is_good for member in self.run.group_of(stack))
+        is_unproven = self.shape.has_staging and not is_good
+        return self.exempt(
+            is_unproven or (self.shape.gate and self.run.admitted != self.run.newest_commit),
+            "It waits for its approval or window",
+        )
+
+    def is_interrupted(self):
+        """Return True if a person has paused an update, or a restart may have failed halfway. Every version is right then."""
+        return self.exempt(
+            self.run.is_paused
+            or (self.run.has_done("restart", "restart-members") and self.run.has_done("outage", "kill-task")),
+            "A paused update stops no more tasks",
+            "reference/semantics.md",
+        )
+
+    def has_drift(self):
+        return self.exempt(self.run.has_drift, "Drift lasts until a commit changes that stack", "reference/commands.md")
+
+    def crashes_late(self, build):
+        return not build.is_good and self.seems_to_work(build)
 
     def awaits_data(self):
         return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
@@ -60,6 +87,15 @@ class Check:
         """Observe an explicit deployment of unchanged files."""
 
     def committed(self, release): ...
+
+    def committed_nothing(self):
+        """Observe that the newest commit is empty."""
+
+    def retried(self, stacks):
+        """Observe a deployment with `--retry`."""
+
+    def updating(self, build):
+        """Observe a `service update` of web."""
 
     def approved(self, release): ...
 

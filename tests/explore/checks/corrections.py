@@ -1,7 +1,8 @@
 """Guarantee 3: a corrected file takes effect on every replica that has a node, whatever state the service is in."""
 
-from tests.explore.checks.check import KILLED, PLANNED_WORK, Check
+from tests.explore.checks.check import PLANNED_WORK, Check
 from tests.explore.shapes import STACK
+from tests.explore.world import KILLED
 
 ROLLBACKS = ("rollback", "stack-rollback", "service-rollback", "undo", "undo-failing-over")
 
@@ -13,28 +14,26 @@ class Corrections(Check):
         super().__init__(run)
         self._due = None
         """The release that must be in effect once the cluster has settled."""
-        self._was_data_cut_off = False
+        self._older_processes = 0
 
     def step_began(self, step):
         if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
             self._due = None
-        if self.exempt(
-            step.name in ("kill-task", "outage", "lose-disk", "unmount", "reset-disk"), "one of its new tasks is killed"
-        ):
-            self._due = None
+
+    def updating(self, build):
+        self._due = None
 
     def node_left(self, node):
-        has_all_data = self.shape.has_data and {one.node for one in self.run.running("web")} <= {node}
-        self._was_data_cut_off |= self.exempt(has_all_data and self.run.is_doing("partition"), "no replica has a node")
         has_migration = any(one.node == node for one in self.run.running("migrate"))
         if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "its migration loses its node"):
             self._due = None
 
     def exited(self, process):
-        """Notice an outage that outlasts the commit. It fails an update for good, but a mere change of scale recovers."""
         if self._due and (process.build, process.exit_code) == (self._due.build, KILLED):
+            is_new = any(process is other for other in self.world.processes()[self._older_processes :])
             is_update = len({(one.build, one.secret, self._has_members(one)) for one in self.run.commits.values()}) > 1
-            if self.exempt(self.run.has_done("outage") and (is_update or self.shape.reverts), "one of its new tasks is killed"):
+            fails_release = is_new and (is_update or self.shape.reverts)  # a mere change of scale recovers
+            if self.exempt(fails_release and process.node not in self.run.away, "one of its new tasks is killed"):
                 self._due = None
 
     def _has_members(self, release):
@@ -43,17 +42,25 @@ class Corrections(Check):
 
     def committed(self, release):
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
-        self._due = None if is_gated else release
+        stacks = self.run.pushes[self.run.newest_commit].stacks
+        if is_gated:
+            self._due = None
+        elif STACK in stacks:
+            self._due = release
+
+    def retried(self, stacks):
+        if STACK in stacks and not self.is_gated():
+            self._due = self.run.release
 
     def approved(self, release):
-        self._due = release
+        if not self.exempt(STACK in self.run.rejected, "A pause or a rollback stops it"):
+            self._due = release
 
     async def settled(self):
-        has_timed_out = self._was_data_cut_off and "which is down" in (await self.run.history())[0].message
-        self._was_data_cut_off = False
-        if self.exempt(
-            has_timed_out or not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"
-        ):
+        self._older_processes = len(self.world.processes())
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"):
+            if self.awaits_data() and self._due and self._due.replicas <= self.shape.replicas:
+                return  # the release stays due
             self._due = None
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
@@ -62,7 +69,7 @@ class Corrections(Check):
         ):
             return
         release, self._due = self._due, None
-        if release and release.is_good:
+        if release and all(release.part(stack).is_good for stack in self.run.group_of(STACK)):
             await self._check_effect(release)
 
     async def _check_effect(self, release):
@@ -76,13 +83,15 @@ class Corrections(Check):
         self.require(run.running("web") == run.serving(), "a broken replica remains", *run.running("web"))
         self.require(all(one.secret == release.secret for one in run.serving()), "a replica has an old secret")
         workers = [one.build for one in run.running("worker")]
-        self.require(workers == [release.worker] * bool(release.worker), "a service isn't added or removed", *workers)
+        has_worker = bool(release.worker) and not self.is_worker_stopped()
+        self.require(workers == [release.worker] * has_worker, "a service isn't added or removed", *workers)
         names = {one.slot.partition(".")[0] for one in run.running("worker")}
         self.require(names <= {f"{STACK}_{release.worker_name}"}, "a service keeps its old name", *names)
         if self.shape.has_schedule:
             last = [one.build for one in self.world.processes() if one.role == "cron"][-1:]
             self.require(last == [release.build], "a scheduled job doesn't run the good release", *last)
         is_short = placeable < release.replicas and not self.shape.is_global
-        if not self.exempt(is_short, "the deployment doesn't converge"):
+        is_shared = self.shape.has_partner  # `Verdicts` knows which stacks decide a result
+        if not (self.exempt(is_short, "the deployment doesn't converge") or is_shared or self.is_worker_stopped()):
             latest = (await run.history())[0]
             self.require(latest.result == "converged", "a release that works hasn't converged", latest.result, latest.message)

@@ -2,7 +2,7 @@
 
 from tests.explore.checks.check import Check
 from tests.explore.operations import is_window_open
-from tests.explore.shapes import MIGRATION, STACK, WEB
+from tests.explore.shapes import MIGRATION, NEIGHBOUR, STACK, WEB
 
 
 class Gates(Check):
@@ -39,6 +39,10 @@ class Gates(Check):
         self._is_held = False
         self._admit_if_open()
 
+    def retried(self, stacks):
+        self._is_held = False
+        self._admit_if_open()
+
     def rolling_back(self, release):
         self._is_held = True
         self._admitted += [release] if release else self._ever_admitted
@@ -49,6 +53,8 @@ class Gates(Check):
             self.run.is_doing("service-rollback"), "Rollbacks, automatic reverts and repairs"
         ):
             allowed = [(one.build, one.replicas) for one in self._admitted]
+            if before and self.exempt(self.shape.reverts and not before.build.is_good, "Rollbacks, automatic reverts and"):
+                allowed += [(one.build, one.replicas) for one in self._ever_admitted]
             self.require(after and after[:2] in allowed, "a service changes ahead of its gate", service, after)
         elif service.startswith(f"{STACK}_worker"):
             is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Rollbacks, automatic reverts and repairs")
@@ -94,6 +100,7 @@ class Previews(Check):
             return
         before, after = self._before, self.world.definitions
         changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}
+        changed |= {name for name in after if name.startswith(NEIGHBOUR) and before.get(name) != after[name]}
         if self._has_migrated:
             changed.add(MIGRATION)
         self.require(changed == self._announced, "the preview differs from the effect", self._announced, changed)

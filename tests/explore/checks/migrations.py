@@ -1,7 +1,8 @@
 """Guarantee 5: nothing interrupts a running migration, and no task starts on a build whose migration hasn't completed."""
 
-from tests.explore.checks.check import PLANNED_WORK, STOPPED, Check
+from tests.explore.checks.check import PLANNED_WORK, Check
 from tests.explore.shapes import STACK, STAGING
+from tests.explore.world import STOPPED
 
 REPLACE_DATA = ("undo", "undo-failing-over", "rebuild", "rebuild-on-disks")
 
@@ -24,7 +25,8 @@ class Migrations(Check):
             self.require(0 in exits, "a task starts before its migration has completed", process)
         elif process.role == "migrate":
             self.require(len(self.run.running("migrate", process.stack)) == 1, "two migrations run at once", process)
-            commits = sum(one.build == process.build for one in self.run.commits.values())
+            changes = (release for commit, release in self.run.commits.items() if self.run.pushes[commit].stacks)
+            commits = sum(release.build == process.build for release in changes)
             is_new_data = self.exempt(
                 self.run.has_done(*REPLACE_DATA),
                 "A job does run if its whole stack has to be created again",

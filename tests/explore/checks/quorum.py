@@ -2,7 +2,8 @@
 
 import math
 
-from tests.explore.checks.check import KILLED, STOPPED, Check
+from tests.explore.checks.check import Check
+from tests.explore.world import KILLED, STOPPED
 
 NOTICE_SECONDS = 1
 """Enough for a node's report, and for the end of a stop that had already begun."""

@@ -1,10 +1,11 @@
 """Guarantee 11: a service with a route is released without a failed request."""
 
 from stackd.engine.state.request_limits import WAIT_SECONDS
-from tests.explore.checks.check import KILLED, STOPPED, Check
+from tests.explore.checks.check import Check
 from tests.explore.checks.corrections import ROLLBACKS
 from tests.explore.checks.results import EXIT_CODES
 from tests.explore.shapes import STACK, WEB
+from tests.explore.world import KILLED, STOPPED
 
 CAUSES = {"crash": "non-zero exit (1)", "unreachable": "listens on 127.0.0.1"}
 """The bad builds that never serve, and what a deployment says about each."""

@@ -5,7 +5,7 @@ from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
-from tests.explore.shapes import SOURCE, STACK
+from tests.explore.shapes import SOURCE, STACK, STAGING
 
 EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 """The exit codes that docs/reference/commands.md promises."""
@@ -14,7 +14,18 @@ EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 class Results(Check):
     guarantee = 1
 
+    def __init__(self, run):
+        super().__init__(run)
+        self._overtaken = []
+        """The commands whose commit was replaced in part. Its revision ends when its other services have."""
+
     async def command_ended(self, command):
+        if "--commit" in command.arguments and command.exit_code in (EXIT_CODES["rolled_back"], EXIT_CODES["superseded"]):
+            self._overtaken.append(command)
+        else:
+            await self._compare_with_history(command)
+
+    async def _compare_with_history(self, command):
         history = await self.run.history("") if command.revision else ()
         for place, ours in enumerate(history):
             if ours.id == command.revision:
@@ -24,10 +35,18 @@ class Results(Check):
         is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in later)
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
         if ours.result == "rolling" and self.exempt(
-            self.run.has_done("pause", "stop"), "the command stops waiting and exits with 5"
+            self.run.has_done("pause", "stop", "stop-worker"), "the command stops waiting and exits with 5"
         ):
             expected = EXIT_CODES["failed"]
+        if self.exempt(ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "reference/releases.md"):
+            return
+        is_carried = ours.result == "superseded" and "--commit" in command.arguments and command.exit_code == 0
+        if self.exempt(is_carried, "a descendant with all its changes has converged", "reference/commands.md"):
+            return  # `Verdicts` checks that it has
         self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
+
+    def _is_any_stopped(self):
+        return self.is_stopped() or self.is_worker_stopped()
 
     def _may_wait(self):
         lacks_member = self.shape.members and len(self.run.serving()) < self.shape.replicas
@@ -36,9 +55,11 @@ class Results(Check):
         return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
 
     async def settled(self):
+        while self._overtaken:
+            await self._compare_with_history(self._overtaken.pop())
         run, history = self.run, await self.run.history("")
         if not self._may_wait():
-            self.require(self.is_stopped() or all(one.result != "rolling" for one in history), "a deployment never ends")
+            self.require(self._is_any_stopped() or all(one.result != "rolling" for one in history), "a deployment never ends")
             waiting = [one for one in run.commands if one.exit_code is None]
             self.require(not waiting, "a command never ends", *waiting)
         for source in (await self.world.call(SOURCES, Empty())).items:
@@ -53,24 +74,20 @@ class Results(Check):
         )
         restored = {one.id: one for one in releases if one.restores}
         for one in history:
-            if one.result == "converged" and one.source in (SOURCE, "") and not one.left:
+            is_about_app = not self.shape.has_partner or STACK in one.changed
+            if one.result == "converged" and is_about_app and (one.back_from or not one.source) and one.source != STAGING:
                 release = run.release_of(restored.get(one.id, one))
                 self.require(
                     self.seems_to_work(release) and release.build in served, "a release converged without working", release
                 )
         if not self.shape.is_applied:
-            await self._check_commits(served)
+            await self._check_commits()
 
-    async def _check_commits(self, served):
-        """Check what `sync --commit` would report for each commit."""
+    async def _check_commits(self):
+        """Check that `sync --commit` would end for each commit."""
         run = self.run
         for commit, release in run.commits.items():
             result = await self.world.call(COMMIT_RESULT, CommitResultRequest(source=SOURCE, commit=commit))
-            if result.state == "converged":
-                deployed = run.commits[result.included_in or commit]
-                self.require(
-                    self.seems_to_work(deployed) and deployed.build in served, "a commit succeeds without working", release
-                )
             self.require(
-                result.state != "rolling" or self._may_wait() or self.is_stopped(), "a commit never gets a result", release
+                result.state != "rolling" or self._may_wait() or self._is_any_stopped(), "a commit never gets a result", release
             )

@@ -34,9 +34,8 @@ class Rollbacks(Check):
         ):
             self._last_working = None
 
-    def step_began(self, step):
-        if self.exempt(step.name == "new-leader", "repairs of manual changes"):  # by its first sync
-            self._requested.add(self.run.release.build)
+    def updating(self, build):
+        self._requested.add(build)
 
     def rolling_back(self, release):
         if release:
@@ -68,9 +67,8 @@ class Rollbacks(Check):
     async def settled(self):
         if self.is_stopped() or self.awaits_data() or self.has_never_worked():
             return
-        build, latest = self.world.definitions[WEB].build, (await self.run.history())[0]
-        if build.is_good and latest.result == "converged" and self.run.release_of(latest).build == build:
-            self._last_working = build
+        build = self.world.definitions[WEB].build
+        self._last_working = self.witness.working_builds(STACK).get("web", self._last_working)
         is_automatic = self.shape.reverts or self.shape.failure_action == "rollback"
         if is_automatic and not self.exempt(self.run.is_paused, "After `service pause`, the deployment stays `rolling`"):
             self.require(self.seems_to_work(build), "a failed release isn't rolled back", build)

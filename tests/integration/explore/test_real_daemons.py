@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from tests.explore.checks import JUDGE
 from tests.explore.data.operations import DATA_OPERATIONS
 from tests.explore.neighbours import EVENTS
 from tests.explore.operations import OPERATIONS, NotApplicable
@@ -12,9 +13,9 @@ from tests.explore.rare_operations import RARE_OPERATIONS
 from tests.explore.real import real_world
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.search import simulation
-from tests.explore.shapes import SHAPES
+from tests.explore.shapes import SHAPES, Shape
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(900)]
 
 REAL_SHAPES = (
     "stop-first",
@@ -66,6 +67,7 @@ def sample(shape, rng):
             continue
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_a_sampled_sequence_has_the_same_results_on_real_daemons(seed, tmp_path):
     shape = SHAPES[REAL_SHAPES[seed % len(REAL_SHAPES)]]
@@ -77,4 +79,20 @@ def test_a_sampled_sequence_has_the_same_results_on_real_daemons(seed, tmp_path)
         return await results_of(run, steps)
 
     with real_world(tmp_path / "ops") as world:
-        assert asyncio.run(play(Run(shape, world, trace=print))) == expected
+        run = Run(shape, world, JUDGE, trace=print)
+        assert asyncio.run(play(run)) == expected
+    assert run.violations == {}
+
+
+def test_a_real_daemon_reports_what_its_programs_do(tmp_path):
+    shape = Shape("real", replicas=1, monitor=1, failure_action="rollback")
+
+    async def play(run):
+        await run.begin()
+        await run.play(map(Step, ("crash", "git-revert", "good", "stack-rollback", "redeploy", "retry")))
+
+    with real_world(tmp_path / "ops", nodes=(0,)) as world:
+        run = Run(shape, world, JUDGE, trace=print, quiet_seconds=1)
+        asyncio.run(play(run))
+    assert run.violations == {}
+    assert [command.exit_code for command in run.commands[1:]] == [6, 0, 0, 0, 6, 0]

@@ -1,0 +1,155 @@
+"""What a team does around a failed release: commits that change nothing, repeated jobs, changes by hand, and two stacks."""
+
+import json
+from functools import partial
+
+from tests.explore.operations import NO_TIMEOUT, accepted, commit, deploy, is_window_open, operation, push, release
+from tests.explore.shapes import NEIGHBOUR, SOURCE, STACK, STAGING, WEB, Build
+
+FAULT_SECONDS = 10
+RECOVERY_SECONDS = 30
+
+CRASH_LOOP_SECONDS = 50
+"""Enough for four crashes of a build that outlasts the monitor period."""
+
+
+def _uses_git(run):
+    return not run.shape.is_applied
+
+
+def _has_history(run):
+    return len(run.commits) > 1
+
+
+def listed_operation(name, when=lambda run: True):
+    """Register an operation that only the shapes which list it offer."""
+    return operation(name, lambda run: name in run.shape.triples and when(run))
+
+
+# Commits and jobs that change no stack
+
+
+@operation("readme", _uses_git)
+async def commit_readme(run):
+    run.other_files["README.md"] = f"Edition {len(run.commits)}"
+    push(run, run.release)
+    await deploy(run)
+
+
+@operation("empty", _uses_git)
+async def commit_nothing(run):
+    push(run, run.release)
+    await deploy(run)
+
+
+@operation("redeploy", _has_history)
+async def repeat_job(run):
+    run.notify("requested_again")
+    if run.shape.is_applied:
+        run.rejected.clear()
+    await deploy(run)
+
+
+@operation("retry", _has_history)
+async def retry(run):
+    """Retry the newest commit. If that changed no stack, it covers all but those that a person has rolled back."""
+    stacks = run.pushes[run.newest_commit].stacks
+    if run.shape.is_applied:
+        stacks = run.shape.stacks
+    stacks = stacks or [stack for stack in run.shape.stacks if stack not in run.rejected]
+    if run.shape.gate == "window" and not is_window_open(run):
+        run.admitted = ""
+    run.notify("requested_again")
+    if not run.shape.has_staging:  # otherwise the job is staging's
+        run.notify("retried", stacks)
+        for stack in stacks:
+            run.rejected.pop(stack, None)
+    await deploy(run, "--retry")
+
+
+@listed_operation("staging-only")
+async def commit_staging_overlay(run):
+    """Change only a file that production doesn't read."""
+    overlay = {"services": {"web": {"deploy": {"labels": {"note": str(len(run.commits))}}}}}
+    run.other_files[f"{STACK}/stack.{STAGING}.yaml"] = json.dumps(overlay)
+    push(run, run.release)
+    run.pushes[run.newest_commit] = run.pushes[run.newest_commit]._replace(overlays=(STACK,))
+    await deploy(run)
+
+
+# Changes by hand
+
+
+@operation("stack-rollback", _has_history)
+async def roll_back_stack(run):
+    run.notify("rolling_back", None)
+    await accepted(run, "rollback", STACK, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
+    run.rejected[STACK] = run.release
+    run.is_paused = False
+
+
+async def update_service(run, kind):
+    build = Build(run.next_number(), kind)
+    run.manual_builds.append(build)
+    run.notify("updating", build)
+    run.has_drift = True
+    await accepted(
+        run, "service", "update", WEB, "--image", run.world.program("web", build)["image"], "--override", *NO_TIMEOUT
+    )
+
+
+listed_operation("update-good")(partial(update_service, kind="good"))
+listed_operation("update-crash")(partial(update_service, kind="crash"))
+
+
+@listed_operation("stop-worker", lambda run: run.running("worker") and not run.is_worker_stopped)
+async def stop_worker(run):
+    await accepted(run, "stop", f"{STACK}_{run.release.worker_name}", *NO_TIMEOUT)
+    run.is_worker_stopped = True
+
+
+# Failures
+
+
+@listed_operation("crash-loop")
+async def release_crash_loop(run):
+    """Commit a build that passes for good, and let it crash several times."""
+    await release(run, "slow-crash")
+    run.expect_effects_within(CRASH_LOOP_SECONDS)
+
+
+async def release_during_fault(run, role):
+    """Commit a good build whose program fails for a reason outside of it. The reason is gone when the next step begins."""
+    run.world.obstructed.add((role, Build(run.next_number())))
+    await release(run, "good")
+    await run.wait(FAULT_SECONDS)
+    run.world.obstructed.clear()
+    run.expect_effects_within(RECOVERY_SECONDS)
+
+
+listed_operation("unlucky")(partial(release_during_fault, role="web"))
+listed_operation("unlucky-migration")(partial(release_during_fault, role="migrate"))
+
+
+# Two stacks
+
+
+async def release_both(run, kind):
+    """Commit a good build of the partner together with a build of this kind."""
+    number = run.next_number()
+    await commit(run, run.release._replace(build=Build(number, kind), partner=Build(number)))
+
+
+async def release_partner(run, kind):
+    await commit(run, run.release._replace(partner=Build(run.next_number(), kind)))
+
+
+for _kind in ("good", "crash"):
+    listed_operation(f"both-{_kind}")(partial(release_both, kind=_kind))
+    listed_operation(f"partner-{_kind}")(partial(release_partner, kind=_kind))
+
+
+@listed_operation("partner-rollback", _has_history)
+async def roll_back_partner(run):
+    await accepted(run, "rollback", NEIGHBOUR, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
+    run.rejected[NEIGHBOUR] = run.release
