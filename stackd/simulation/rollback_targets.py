@@ -69,7 +69,7 @@ def _missing_replicas(view: View, stack: StackManifest, *, is_rollback: bool) ->
         service = view.service_named(name)
         if service is None:
             yield f"{name} does not exist"
-        elif _is_counted(service, is_rollback=is_rollback):
+        elif _is_counted(service, is_rollback=is_rollback) and not _was_stopped_while_working(view, service):
             slots = {task.slot for task in view.tasks_of_service(service.id) if _has_run(view, task, wanted)}
             if len(slots) < wanted.settings.replicas:
                 yield f"{name} has {len(slots)} of {wanted.settings.replicas} replicas of its version"
@@ -83,6 +83,12 @@ def _is_counted(service: Service, *, is_rollback: bool) -> bool:
         return False
     mode = service.settings.mode
     return mode is ServiceMode.REPLICATED or (mode is ServiceMode.REPLICATED_JOB and not is_rollback)
+
+
+def _was_stopped_while_working(view: View, service: Service) -> bool:
+    """Return True for a stopped service whose version converged before. It holds up no commit for the others."""
+    outcome = view.outcomes.get(service.id)
+    return service.stop is not None and outcome is not None and outcome.has_converged
 
 
 def _has_run(view: View, task: Task, wanted: ServiceManifest) -> bool:
