@@ -144,11 +144,14 @@ class _CommitTree:
 @dataclass
 class ObservedRevision:
     """A deployment that the commit simulation has seen: the ID of its git commit (`label`) and, once its rollout has finished,
-    its result.
+    its result. `is_kept_out` means that it changed no stack, while a rollback kept one from running what the commit says.
     """
 
     label: str
+    subject: str
+    author: str
     result: RevisionState | None = None
+    is_kept_out: bool = False
 
 
 @dataclass
@@ -324,12 +327,25 @@ class CommitSimulation:
             if not isinstance(row, Revision) or row.source != NAME:
                 continue
             self.counts["reverted automatically"] += bool(row.back_from) and row.id not in self._revisions
-            known = self._revisions.setdefault(row.id, ObservedRevision(row.label))
+            known = self._revisions.setdefault(row.id, self._new_observation(row))
             if row.finished_at and known.result is not row.state:
                 known.result = row.state
+                known.is_kept_out = self._is_kept_out(present, row)
                 self.counts[f"result {row.state}"] += 1
                 for what in self._result_violations(present, row):
                     self._report(f"{row.label[:4]} ({self._commit_by_label(row.label).subject}) is {row.state}: {what}")
+
+    def _new_observation(self, revision: Revision) -> ObservedRevision:
+        if revision.is_partial:  # a revert that leaves the source at a mixture of commits
+            return ObservedRevision(revision.label, f"revert of {', '.join(revision.changed or ())}", author="")
+        return ObservedRevision(revision.label, self._commit_by_label(revision.label).subject, author="Ann")
+
+    def _is_kept_out(self, view: View, revision: Revision) -> bool:
+        """Return True if a commit has finished without changing a stack, although other images run than it asks for."""
+        if revision.state is not RevisionState.CONVERGED or revision.changed or revision.left or revision.back_from:
+            return False
+        images = self._commit_by_label(revision.label).images
+        return any(not self._running(view, f"{stack}_web")[image] for stack, image in images.items())
 
     def _commit_by_label(self, label: str) -> Commit:
         return next(commit for commit in self.commits if commit.label == label)
@@ -342,6 +358,11 @@ class CommitSimulation:
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
         own = [row for row in services if row.revision == revision.id and row.stack in (revision.changed or revision.stacks)]
         match revision.state:
+            case RevisionState.CONVERGED if revision.is_partial:
+                for service in own:
+                    running = self._running(view, service.name)
+                    if all(running[image] < REPLICAS for image in GOOD):
+                        yield f"{service.name} was reverted to {dict(running)}"
             case RevisionState.CONVERGED:
                 for service in own:
                     running = self._running(view, service.name)
@@ -399,9 +420,10 @@ class CommitSimulation:
         for what in self._history_violations(history(view, NAME, passed=True)):
             self._report(what)
         for shown in history(view, NAME):
-            commit, observed = self._commit_by_label(shown.commit), self._revisions[shown.id]
-            if (shown.result, shown.subject, shown.author) != (observed.result, commit.subject, "Ann"):
-                self._report(f"{shown.commit[:4]} is shown as {shown.result} {shown.subject}, and was {observed.result}")
+            observed = self._revisions[shown.id]
+            result = RevisionState.ROLLED_BACK if observed.is_kept_out else observed.result
+            if (shown.result, shown.subject, shown.author) != (result, observed.subject, observed.author):
+                self._report(f"{shown.commit[:4]} is shown as {shown.result} {shown.subject}, and was {result}")
 
 
 async def simulate_commits(seed: int, commits: int = COMMITS, *, reverts: bool = False) -> Counter[str]:

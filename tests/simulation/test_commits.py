@@ -23,6 +23,7 @@ def test_cluster_runs_the_last_git_commit_and_has_a_correct_deploy_history_under
     assert all(counts[f"result {result}"] for result in ("converged", "superseded")), counts
 
 
-def test_failed_commits_are_reverted_automatically_and_the_last_commit_runs() -> None:
-    counts = run(simulate_commits(1, SHORT, reverts=True), grain=0.25)
+@pytest.mark.parametrize("seed", [1, 2], ids=lambda seed: f"seed-{seed}")
+def test_failed_commits_are_reverted_automatically_and_the_last_commit_runs(seed: int) -> None:
+    counts = run(simulate_commits(seed, SHORT, reverts=True), grain=0.25)
     assert counts["reverted automatically"], counts
