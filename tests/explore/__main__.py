@@ -148,7 +148,7 @@ def main():
     parser.add_argument("--seed", type=int, default=1, help="seed of the hosts' delays and of the sample (default: 1)")
     parser.add_argument("--shard", type=_shard, default=(0, 1), metavar="K/N", help="run the Kth of N parts")
     parser.add_argument("--show", type=int, default=1, metavar="N", help="print the N shortest scenarios of each violation")
-    parser.add_argument("--all-pairs", action="store_true", help="try every pair on every shape; takes hours")
+    parser.add_argument("--all-pairs", action="store_true", help="try every pair and twin run on every shape; takes hours")
     cores = len(os.sched_getaffinity(0))
     parser.add_argument("--jobs", type=_positive, default=cores, metavar="N", help="processes to use (default: one per core)")
     options = parser.parse_args()

@@ -21,7 +21,7 @@ from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
-from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, shape_named
+from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, TWIN_SHAPES, shape_named
 from tests.explore.simulated import SimulatedWorld
 
 LONGEST_DELAY_SECONDS = 16
@@ -32,17 +32,19 @@ LOSS, LOSS_SPREAD = Step("lose-all"), 6
 USUAL_OPERATIONS = {"good", "crash", "unreachable", "rollback"}
 """The operations of which every shape without rows or members gets all pairs."""
 
-SPREAD = 96
+SPREAD = 192
 """A shape gets one of this many pairs that aren't tried everywhere. That many consecutive seeds cover them all."""
 
 RELEASE_SPREAD = 4
 """The same for pairs of release operations, of which the main shapes get all."""
 
-DATA_SPREAD = 6
+DATA_SPREAD = 12
 """The same for the shapes with rows or members, which offer fewer operations."""
 
 CORRECTION_SPREAD = 8
 """One of this many sequences that need no correction still ends with one."""
+
+_PLACES = {name: place for place, name in enumerate(SHAPES | TWIN_SHAPES)}
 
 
 class Result(NamedTuple):
@@ -158,7 +160,7 @@ class Search:
 
     def draws(self, shape, choice, spread):
         """Return True for one of `spread` consecutive shapes, and for one of as many consecutive seeds."""
-        place = list(SHAPES).index(shape.name) if shape.name in SHAPES else 0
+        place = _PLACES.get(shape.name, 0)
         return (zlib.crc32(repr(choice).encode()) + self.seed + place) % spread == 0
 
 

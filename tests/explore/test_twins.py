@@ -1,4 +1,4 @@
-"""Guarantee 10 in CI. `make explore ARGS='--shapes twins'` runs all twins."""
+"""Guarantee 10 in CI. `make explore ARGS='--shapes twins --all-pairs'` runs all twins."""
 
 import pytest
 

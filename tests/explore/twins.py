@@ -21,6 +21,9 @@ from tests.explore.shapes import NEIGHBOUR, STACK
 STEP_SECONDS = 60
 """Enough for a release to pass staging, fail and be reverted. A run can't wait for a neighbour to settle."""
 
+TWIN_SPREAD = 4
+"""A shape gets one of this many scenarios, unless all are asked for."""
+
 HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
 
@@ -40,6 +43,8 @@ def jobs(shape, search):
     chosen = list(scenarios([one for one in EVENTS if one in search.operations]))
     if search.sample:
         chosen = random.Random(f"{search.seed}/{shape.name}").sample(chosen, min(search.sample, len(chosen)))
+    elif search.is_spread:
+        chosen = [steps for steps in chosen if search.draws(shape, steps, TWIN_SPREAD)]
     chosen = chosen[search.shard[0] :: search.shard[1]]
     openings = defaultdict(list)
     for steps in chosen:
