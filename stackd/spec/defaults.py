@@ -50,12 +50,18 @@ def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackD
     as_compose = around.env_file_format == COMPOSE_FORMAT
     meant = with_compose_meaning(document) if as_compose else document
     meant = with_inherited_volumes(meant, PathProblems(Problems(), SourceMap()))  # `resolve` reports the problems
-    filled = {name: _filled(document.services[name], meant, as_compose=as_compose) for name in chosen}
-    return replace(document, services=document.services | filled)
+    services = dict(document.services)
+    for name in chosen:
+        line = services[name].extension.defaults or around.defaults
+        services[name] = _filled(services[name], meant, line, as_compose=as_compose)
+    return replace(document, services=services)
 
 
-def _filled(service: ServiceDocument, stack: StackDocument, *, as_compose: bool) -> ServiceDocument:
-    """Fill in one service as it was written. In `stack`, it also has the mounts and the mode that other services give it."""
+def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_compose: bool) -> ServiceDocument:
+    """Fill in one service as it was written. In `stack`, it also has the mounts and the mode that other services give it.
+
+    `line` is the service's value of `defaults`. A rule that came after "1.2" asks `includes_defaults(line, "1.3")`.
+    """
     meant = stack.services[service.name]
     written = [one.value for one in meant.volumes if one.value.type != MountType.TMPFS and not one.value.read_only]
     service = _with_extension(service, executor=CONTAINER, pin_image=True)
