@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser
+from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser, UpdateNode
 from stackd.engine.state.model import User
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.manager.views.users import user_problems
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.routes import RoutedCluster
@@ -102,3 +102,13 @@ def test_user_whom_any_repository_matches_is_refused_if_new_and_a_problem_otherw
     shop.put(User(name="ci", role=UserRole.DEPLOYER, created_at=shop.now, oidc=oidc))
     assert put(shop.cluster, oidc=oidc) == ""
     assert [one.subject for one in user_problems(shop.view)] == ["ci"] * is_open
+
+
+@pytest.mark.parametrize("role", [None, Role.WORKER])
+def test_role_of_a_node_is_not_taken_for_the_role_of_the_remote_admin_who_changes_it(role) -> None:
+    cluster = ToyCluster()
+    put(cluster, UserRole.ADMIN)
+    node = max(cluster.view.nodes.values(), key=lambda node: node.id)
+    admin = Principal(kind=PrincipalKind.CERTIFICATE, name="ci")
+    reply = cluster.submit(UpdateNode(id=node.id, principal=admin, role=role, labels=(("disk", "ssd"),)))
+    assert not isinstance(reply, Rejected), reply

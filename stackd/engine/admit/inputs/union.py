@@ -1,4 +1,4 @@
-"""The union of all inputs, and the list of those that are observations."""
+"""The union of all inputs, and the subsets that admission treats alike."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ from stackd.engine.admit.inputs.sources import (
     ReportSource,
     SuspendSource,
 )
-from stackd.engine.admit.inputs.stacks import AnyDeployment, RemoveStack, StageContent
+from stackd.engine.admit.inputs.stacks import AnyDeployment, DeployRevision, RemoveStack, StageContent
 from stackd.engine.admit.inputs.users import PutUser, RemoveUser
 from stackd.engine.admit.inputs.volumes import (
     HoldCopy,
@@ -208,3 +208,6 @@ OBSERVATIONS = (
     ReportStackProblem,
 )
 """Input types that report observed state, as opposed to commands that request a change."""
+
+CommandWithRole = DeployRevision | SetSpec | CreateService | CreateFile | UpdateFile | CreateNetwork | SetImages
+"""Commands whose `role` is the one in their sender's certificate. In other inputs, `role` belongs to a node, token or user."""

@@ -6,7 +6,16 @@ where alerts go, or which DNS account proves a host name.
 
 from __future__ import annotations
 
-from stackd.engine.admit.inputs import CreateFile, CreateNetwork, DeployRevision, Input, RelabelFile, RemoveObject, UpdateFile
+from stackd.engine.admit.inputs import (
+    CommandWithRole,
+    CreateFile,
+    CreateNetwork,
+    DeployRevision,
+    Input,
+    RelabelFile,
+    RemoveObject,
+    UpdateFile,
+)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.draft import Draft, Savepoint
@@ -26,8 +35,11 @@ def check_admin_objects(draft: Draft, principal: Principal, given: Input, savepo
 
 
 def _is_admin(draft: Draft, name: str, given: Input) -> bool:
+    """Return True if a user is an admin, and hasn't sent the command with the certificate of a lower role."""
     user = draft.users.get(name)
-    return user is not None and user.role.within(getattr(given, "role", user.role)) is UserRole.ADMIN
+    if user is None or user.role is not UserRole.ADMIN:
+        return False
+    return not isinstance(given, CommandWithRole) or given.role is UserRole.ADMIN
 
 
 def _check_declared_objects(draft: Draft, given: Input, savepoint: Savepoint) -> None:

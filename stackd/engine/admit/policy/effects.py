@@ -17,6 +17,7 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.admit.inputs import (
     Applied,
     ChangeEnvironmentKey,
+    CommandWithRole,
     CreateFile,
     CreateNetwork,
     CreateService,
@@ -62,7 +63,6 @@ from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
-_WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
 _ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot, ChangeEnvironmentKey, UndoDrift)
 
 
@@ -88,7 +88,7 @@ def _check_not_revoked(view: View, name: str, given: Input) -> None:
     otherwise add the admin again.
     """
     user = view.users.get(name)
-    if user is None and isinstance(given, (*_WITH_EFFECTS, *_ACCESS_CHANGES)):
+    if user is None and isinstance(given, (CommandWithRole, *_ACCESS_CHANGES)):
         raise Refusal("api.access.denied", f"user {name} was removed while the request was waiting")
     if user is not None and user.role is not UserRole.ADMIN and isinstance(given, _ACCESS_CHANGES):
         raise Refusal("api.access.denied", f"user {name} lost the role admin while the request was waiting")
@@ -100,7 +100,7 @@ def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Appl
 
     The check uses the state before the command, but is reported last, so that the command's own errors come first.
     """
-    if not isinstance(given, _WITH_EFFECTS):
+    if not isinstance(given, CommandWithRole):
         return apply()
     rights = HostAccessChecker(view, given.principal, given.role)
     effects = _Effects(view, rights)
