@@ -60,7 +60,10 @@ def _rollback_targets(view: View) -> Iterator[ManifestDigest]:
         yield from revision.manifests
     for history in release_histories(view, (stack.name for stack in view.stacks.values())).values():
         for release in needed_releases(view, history):
-            yield from release.manifests
+            if release is history[-1] or release.has_worked:
+                yield release.manifest
+            if release.served is not None:
+                yield release.served.manifest
 
 
 def _image_names(view: View, specs: Iterable[SpecDigest]) -> set[str]:
