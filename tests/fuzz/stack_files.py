@@ -26,6 +26,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from msgspec import structs
+
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.bodies import docker_bodies
@@ -133,6 +135,9 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
+    # The canonical form has the keys that the `defaults` line filled in, so none of them is a correction there.
+    services = tuple(structs.replace(service, corrections=()) for service in expected.services)
+    expected = structs.replace(expected, services=services)
     if again != expected:
         raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
     if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in expected.services]:

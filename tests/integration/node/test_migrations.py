@@ -72,7 +72,9 @@ def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_chang
     release(2, wanted=99)
     node.eventually(lambda: node.status().sources[0].hold is not None, "the source is held")
     assert node.converged("shop_web")["shop_web"].spec_digest == good
-    assert "has failed; each rolled back stack (shop) waits for a change of its own" in node.cli("status").out
+    status = node.cli("status").out
+    assert "failed and was rolled back: shop_web" in status
+    assert "now: shop is back on release 1" in status
     release(4)
     node.eventually(lambda: node.status().sources[0].hold is None, "the source is followed again")
     assert node.converged("shop_web")["shop_web"].spec_digest != good
