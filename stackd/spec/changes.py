@@ -39,6 +39,7 @@ _SECTIONS = {
     "logs_and_caches": "x-stackd.volumes.logs_and_caches",
     "members": "x-stackd.update.members",
     "shares_data": "x-stackd.volumes.shared",
+    "shared_mounts": "x-stackd.volumes.shared",
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",
     "holds_connections": "x-stackd.hold_connections",

@@ -29,7 +29,9 @@ from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.mounts import is_node_local
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
+from stackd.spec.read.defaults import includes_defaults
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
+from stackd.spec.shared_mounts import without_shareable_mounts
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
@@ -63,10 +65,12 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
     `line` is the service's value of `defaults`. A rule that came after "1.2" asks `includes_defaults(line, "1.3")`.
     """
     meant = stack.services[service.name]
-    written = [one.value for one in meant.volumes if one.value.type != MountType.TMPFS and not one.value.read_only]
+    written = _written_mounts(meant)
     service = _with_extension(service, executor=CONTAINER, pin_image=True)
     if written and service.extension.when_lost == WhenLost.RESTORE:
         service = _with_extension(service, fence=True)
+    if includes_defaults(line, "1.3"):
+        service = _with_shared_logs(service, meant, as_compose=as_compose)
     if any(mount.type == MountType.BIND and _is_log_or_cache(mount) for mount in written):
         is_pinned = service.extension.host_folders == HostFolders.LOCAL
         service = _with_correction(service, "logs_and_caches", LogsAndCaches.DATA if is_pinned else LogsAndCaches.DISPOSABLE)
@@ -81,12 +85,34 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
     if (written or as_compose) and _may_be_standby(meant):
         service = _with_correction(service, "wait_for_ports", True)
     service = _as_member(service, stack, written)
-    if written or service.extension.fence:
+    if includes_defaults(line, "1.3"):
+        meant = without_shareable_mounts(replace(meant, extension=service.extension))
+    if _written_mounts(meant) or service.extension.fence:
         return service
     deploy, keys = _safe_updates(service.deploy, starts_first=_has_route(meant) and _can_run_twice(meant, stack))
     if as_compose:  # its image may have a VOLUME, which is then kept
         service = replace(service, extension=replace(service.extension, unless_data=(*service.extension.unless_data, *keys)))
     return replace(service, deploy=deploy, healthcheck=service.healthcheck and _with_early_checks(service.healthcheck))
+
+
+def _written_mounts(service: ServiceDocument) -> list[MountDocument]:
+    mounts = (located.value for located in service.volumes)
+    return [mount for mount in mounts if mount.type != MountType.TMPFS and not mount.read_only]
+
+
+def _with_shared_logs(service: ServiceDocument, meant: ServiceDocument, *, as_compose: bool) -> ServiceDocument:
+    """Let two versions share a service's logs and caches, unless its file calls them data, or other data is in the way."""
+    mounts = [located.value for located in meant.volumes if _is_log_or_cache(located.value)]
+    if not mounts and not as_compose:  # under Compose's rules, its image may have such a VOLUME
+        return service
+    chosen = service.extension.logs_and_caches
+    is_pinned = service.extension.host_folders == HostFolders.LOCAL and any(mount.type == MountType.BIND for mount in mounts)
+    if chosen == LogsAndCaches.DATA or (is_pinned and not chosen):
+        return service
+    extension = replace(service.extension, logs_and_caches=LogsAndCaches.SHARED.value)
+    if _written_mounts(without_shareable_mounts(replace(meant, extension=extension))):
+        return service
+    return replace(service, extension=extension)
 
 
 def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocument:

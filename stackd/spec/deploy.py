@@ -19,6 +19,7 @@ from stackd.spec.document import (
     AmountsDocument,
     CanaryDocument,
     DependencyDocument,
+    Extension,
     PlacementDocument,
     RestartDocument,
     ServiceDocument,
@@ -96,7 +97,8 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         host_folders=_optional(HostFolders, extension.host_folders),
         logs_and_caches=_optional(LogsAndCaches, extension.logs_and_caches),
         members=_optional(Membership, extension.members),
-        shares_data=bool(extension.shared),
+        shares_data=extension.shared is True,
+        shared_mounts=shared_paths(extension),
         holds_connections=extension.hold_connections is not False,
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
@@ -108,6 +110,13 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
+
+
+def shared_paths(extension: Extension) -> tuple[str, ...]:
+    """Return the paths that `volumes.shared` lists."""
+    if not isinstance(extension.shared, tuple):
+        return ()
+    return tuple(sorted(set(extension.shared)))
 
 
 def _optional(kind: type[E], text: str) -> E | None:

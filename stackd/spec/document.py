@@ -255,7 +255,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     rehearse: RehearsalSettings | None = None
     max_restart_delay: Duration | None = None
     host_folders: str = ""
-    shared: bool | None = None
+    shared: bool | tuple[str, ...] | None = None
     unhealthy: str = ""
     group: str | None = None
     defaults: str = ""

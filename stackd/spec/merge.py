@@ -102,7 +102,7 @@ def _fields(kind: type) -> tuple[tuple[str, Any], ...]:
 def _values(lower: Any, above: Any) -> Any:
     if isinstance(above, dict) and isinstance(lower, dict):
         return {**lower, **{name: _entry(lower.get(name), value) for name, value in above.items()}}
-    if isinstance(above, tuple):
+    if isinstance(above, tuple) and isinstance(lower, tuple):
         return (*lower, *above)
     if isinstance(above, msgspec.Struct) and type(above) is type(lower):
         return merge_records(lower, above, {})

@@ -141,6 +141,8 @@ def _extension(section: Extension) -> dict[str, Any]:
     canary = {} if section.canary is None else {"canary": _canary(section.canary)}
     volume_keys = ("when_lost", "when_missing", "host_folders", "logs_and_caches", "shared")
     volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
+    if volumes and isinstance(section.shared, tuple):
+        volumes["shared"] = sorted(set(section.shared))
     keys = {
         "executor": section.executor,
         "fence": section.fence,

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.exclusive_data import keeps_exclusive_volume
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_data import kept_volumes
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack.service import UnlessData
@@ -23,4 +23,4 @@ def failure_action_yields(view: View, service: Service) -> bool:
 
 
 def _yields(view: View, service: Service, key: UnlessData, slot: int | None) -> bool:
-    return key in service.settings.unless_data and bool(kept_volumes(view, service, spec_of(view, service.spec), slot))
+    return key in service.settings.unless_data and keeps_exclusive_volume(view, service, spec_of(view, service.spec), slot)

@@ -106,7 +106,8 @@ def _with_image_volumes(view: View, service: Service, spec: TaskSpec, slot: int 
 def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
     """Return True unless a service's settings pin or back up a mount of this kind."""
     if mount.type is MountType.BIND:
-        return settings.host_folders is not HostFolders.LOCAL or settings.logs_and_caches is LogsAndCaches.DISPOSABLE
+        is_exempt = settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED)
+        return is_exempt or settings.host_folders is not HostFolders.LOCAL
     if mount.source:
         return settings.when_lost is WhenLost.EMPTY and settings.backup is None
     return settings.when_lost is not WhenLost.RESTORE

@@ -26,7 +26,8 @@ from stackd.engine.update.replicas import read_replicas
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members
 from stackd.engine.update.versions import version_with_spec
-from stackd.spec.stack import TaskSpec
+from stackd.spec.shared_mounts import is_shareable
+from stackd.spec.stack import ServiceSettings, TaskSpec
 
 _NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")
 """Paths that files often mount without `:ro`, and that hold no lock."""
@@ -39,9 +40,10 @@ def allows_handover(view: View, service: Service) -> bool:
     return service.settings.wait_for_ports is None and not routers_of(view, service)
 
 
-def lockable_sources(spec: TaskSpec) -> set[str]:
+def lockable_sources(settings: ServiceSettings, spec: TaskSpec) -> set[str]:
     """Return the host paths and volumes in which a task could hold a lock against its successor."""
-    sources = {mount.source for mount in writable_mounts(spec) if mount.source and not is_per_task(mount)}
+    exclusive = (mount for mount in writable_mounts(spec) if not is_shareable(settings, spec.container, mount.target))
+    sources = {mount.source for mount in exclusive if mount.source and not is_per_task(mount)}
     return {source for source in sources if _may_hold_lock(source)}
 
 
@@ -57,7 +59,7 @@ def hand_over(draft: Draft, service: Service, rollout: Rollout) -> bool:
     holders: list[Task] = []
     for replica in read_replicas(slots):
         if replica.is_switching and replica.new is not None and _listens_nowhere(draft, replica.new):
-            holders += [old for old in replica.old if is_ready(draft, old) and _share_mount(draft, old, replica.new)]
+            holders += [old for old in replica.old if is_ready(draft, old) and _share_mount(draft, service, old, replica.new)]
     if not holders or awaited_members(members_of(draft, service), holders):
         return False
     reason = "the new task listens nowhere, and may be waiting for a lock of the old one"
@@ -74,12 +76,14 @@ def _listens_nowhere(view: View, task: Task) -> bool:
     return status.state is TaskState.STARTING and bool(status.missing_ports) and not status.listeners
 
 
-def _share_mount(view: View, old: Task, new: Task) -> bool:
+def _share_mount(view: View, service: Service, old: Task, new: Task) -> bool:
     """Return True if two tasks can write to the same files. On different nodes, these must not be on a node's own disk."""
-    sources = lockable_sources(spec_of(view, old.spec)) & lockable_sources(spec_of(view, new.spec))
-    local = {mount.name for mount in view.status_of(old.id).data}
+    settings = service.settings
+    spec = spec_of(view, old.spec)
+    sources = lockable_sources(settings, spec) & lockable_sources(settings, spec_of(view, new.spec))
+    local = {mount.name for mount in view.status_of(old.id).data if not is_shareable(settings, spec.container, mount.target)}
     if old.node_id != new.node_id:
-        folders = writable_folders(spec_of(view, old.spec))
+        folders = writable_folders(spec)
         on_file_server = {mount.source for path, mount in folders.items() if path not in local}
         return any(source in on_file_server or not is_folder(source) for source in sources)
     return bool(sources) or any(mount.name in local for mount in view.status_of(new.id).data)

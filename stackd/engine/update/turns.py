@@ -15,9 +15,9 @@ from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
 from stackd.engine.slots.unless_data import order_yields
+from stackd.engine.state.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.update.fitness import Fitness
@@ -142,6 +142,7 @@ class Turns:
 
     def _prepare(self, replica: Replica) -> Task:
         yields = order_yields(self._draft, self._service, self._rollout, replica.slot.latest.slot)
+        has_volume = mounts_exclusive_volume(self._service.settings, self._slots.wanted.spec)
         return self._slots.create_task(
             replica.slot.key,
             "the service has changed",
@@ -149,5 +150,5 @@ class Turns:
             rollout=self._rollout.generation,
             replaces=(replica.old[-1] if replica.old else replica.slot.latest).id,
             restarts=attempts_so_far(self._draft, self._service, replica.slot),
-            order=UpdateOrder.STOP_FIRST if yields or persistent_volumes(self._slots.wanted.spec) else None,
+            order=UpdateOrder.STOP_FIRST if yields or has_volume else None,
         )

@@ -8,17 +8,16 @@ from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
 from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, format_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.node_features import LEVEL_8_SPECS
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.routes import (
     has_ingress_node,
     ingress_ports,
     routes_of,
 )
-from stackd.engine.state.task_data import kept_volumes
 from stackd.engine.state.view import View
 from stackd.engine.update.standby import allows_handover, lockable_sources
 from stackd.spec.stack import UpdateOrder
@@ -45,8 +44,10 @@ def describe_readiness(view: View, service: Service, started: Sequence[Task]) ->
 
 def _may_hand_over(view: View, service: Service) -> bool:
     spec = spec_of(view, service.spec)
-    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not persistent_volumes(spec)
-    has_mount = bool(lockable_sources(spec) or kept_volumes(view, service, spec))
+    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not mounts_exclusive_volume(
+        service.settings, spec
+    )
+    has_mount = bool(lockable_sources(service.settings, spec)) or keeps_exclusive_volume(view, service, spec)
     return starts_first and has_mount and allows_handover(view, service)
 
 

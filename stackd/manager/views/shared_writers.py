@@ -13,8 +13,9 @@ from stackd.api.views import ProblemView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.disposable import disposable_targets
+from stackd.engine.state.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes, writable_mounts
+from stackd.engine.state.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import reports_data
@@ -22,6 +23,7 @@ from stackd.engine.state.written_directories import SHARING_HINT, Directory, wri
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import KNOW
 from stackd.spec.mount_targets import holds_database, is_database_directory
+from stackd.spec.shared_mounts import is_shareable
 from stackd.spec.stack import TaskSpec, UpdateOrder
 
 WRITERS_SHOWN = 4
@@ -87,7 +89,7 @@ def _newly_shared(view: View, stacks: Collection[str], directories: set[Director
 
 
 def _mounted_directories(view: View, service: Service | None) -> set[Directory]:
-    """Return what the submitted version of a service may write to, on whichever node, except for logs and caches."""
+    """Return what the submitted version of a service may write to, on any node, except for logs, caches and shared mounts."""
     if service is None or service.removing:
         return set()
     service = service.submitted
@@ -96,7 +98,11 @@ def _mounted_directories(view: View, service: Service | None) -> set[Directory]:
         return set()
     disposable = disposable_targets(view, service, row.spec)
     written = written_directories(service, row.spec, _ANY_NODE)
-    return {directory for directory, mount in written if mount.target not in disposable}
+    return {
+        directory
+        for directory, mount in written
+        if mount.target not in disposable and not is_shareable(service.settings, row.spec.container, mount.target)
+    }
 
 
 def _rivals(writers: set[_Writer]) -> set[_Writer]:
@@ -156,7 +162,7 @@ def _task_writes(view: View, service: Service, task: Task) -> Iterator[tuple[Dir
         names.append(f"the start-first successor of {replica}")
     disposable = disposable_targets(view, service, row.spec, task.slot)
     for directory, target in _task_directories(view, service, task, row.spec):
-        if target not in disposable:
+        if target not in disposable and not is_shareable(service.settings, row.spec.container, target):
             is_database = holds_database(row.spec.container, target)
             yield from ((directory, _Writer(name, service.name, service.stack, is_database)) for name in names)
 
@@ -179,4 +185,4 @@ def _task_directories(view: View, service: Service, task: Task, spec: TaskSpec) 
 
 def _overlaps(service: Service, spec: TaskSpec) -> bool:
     """Return True if an update runs a replica's old and new task at once. A named local volume makes it stop-first."""
-    return service.settings.update.order is UpdateOrder.START_FIRST and not persistent_volumes(spec)
+    return service.settings.update.order is UpdateOrder.START_FIRST and not mounts_exclusive_volume(service.settings, spec)

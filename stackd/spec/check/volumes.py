@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import posixpath
 
-from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
+from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of, shared_paths
 from stackd.spec.document import ServiceDocument, StackDocument
+from stackd.spec.mount_targets import is_database_directory
 from stackd.spec.mounts import is_node_local
 from stackd.spec.path_problems import PathProblems
+from stackd.spec.shared_mounts import outline_container, without_shareable_mounts
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 
 
@@ -15,12 +17,23 @@ def check_volumes(document: StackDocument, problems: PathProblems) -> None:
     for service in document.services.values():
         _check_restore(document, service, problems)
         _check_folders(service, problems)
+        _check_shared(service, problems)
         if mode_of(service) is not ServiceMode.REPLICATED or settings_of(service).update.order is not UpdateOrder.START_FIRST:
             continue
-        if name := _node_local_volume(document, service):
+        if name := _node_local_volume(document, without_shareable_mounts(service)):
             path = f"{service.path}.deploy.update_config.order"
             message = f'{path}: start-first is ignored, because the old and new task would both write to the volume "{name}"'
             problems.warning("spec.update.volume", message, path, "use order: stop-first, or remove the key")
+
+
+def _check_shared(service: ServiceDocument, problems: PathProblems) -> None:
+    """Refuse to let two versions of a well-known database server write to its data directory."""
+    listed = shared_paths(service.extension)
+    for mount in service.volumes:
+        target = posixpath.normpath(mount.value.target)
+        if target in listed and not mount.value.read_only and is_database_directory(outline_container(service), target):
+            message = f"{service.path}: `volumes.shared` lists {target}, but two database servers would corrupt its files"
+            problems.error("spec.volume.shared", message, f"{service.path}.x-stackd", "remove the path from the list")
 
 
 def _check_folders(service: ServiceDocument, problems: PathProblems) -> None:

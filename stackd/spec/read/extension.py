@@ -5,6 +5,8 @@ Unlike other `x-` keys, it is validated: unknown keys are errors, and keys of un
 
 from __future__ import annotations
 
+import posixpath
+
 from msgspec.structs import replace
 
 from stackd.spec.compose_keys import CONFIRMABLE
@@ -67,6 +69,21 @@ def _unless_data(value: Value) -> tuple[str, ...]:
     return tuple(item.choice(tuple(UnlessData)) for item in value.distinct_items())
 
 
+def _shared(value: Value) -> bool | tuple[str, ...]:
+    """Read `volumes.shared`: a boolean, or a list of paths in the container."""
+    if not value.is_list():
+        return value.boolean()
+    paths = []
+    for item in value.distinct_items():
+        path = item.text()
+        if path.startswith("/"):
+            paths.append(posixpath.normpath(path))
+        elif item.is_text():
+            message = f'{item.path}: "{path}" is not an absolute path'
+            item.error("spec.volume.shared", message, "name the mount by its path in the container, such as /app/media")
+    return tuple(paths)
+
+
 def _confirmed_keys(value: Value) -> tuple[str, ...]:
     return tuple(item.choice(CONFIRMABLE) for item in value.distinct_items())
 
@@ -92,5 +109,5 @@ def _common(fields: Fields) -> Extension:
         when_missing=volumes.read("when_missing", lambda field: field.choice(("empty", "restore")), ""),
         host_folders=volumes.read("host_folders", lambda field: field.choice(tuple(HostFolders)), ""),
         logs_and_caches=volumes.read("logs_and_caches", lambda field: field.choice(tuple(LogsAndCaches)), ""),
-        shared=volumes.read("shared", Value.boolean, None),
+        shared=volumes.read("shared", _shared, None),
     )

@@ -108,9 +108,13 @@ class HostFolders(enum.StrEnum):
 
 
 class LogsAndCaches(enum.StrEnum):
-    """The content of the mounts at well-known log and cache paths: files that a task can do without, or data."""
+    """The content of the mounts at well-known log and cache paths: files that a task can do without, or data.
+
+    SHARED files are disposable, and two versions of the service may also use them.
+    """
 
     DISPOSABLE = "disposable"
+    SHARED = "shared"
     DATA = "data"
 
 
@@ -218,6 +222,8 @@ class ServiceSettings(Record):
     """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen."""
     holds_connections: Annotated[bool, since(9)] = True
     """New TCP connections wait while the next task is on its way. Otherwise they are refused at once."""
+    shared_mounts: Annotated[tuple[str, ...], since(9)] = ()
+    """The paths in the container whose mounts are safe for two versions (`engine.state.exclusive_data`)."""
 
     @property
     def ignores_ports(self) -> bool:

@@ -156,7 +156,7 @@ services:
       update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],
         wait_for_ports: false}
       unhealthy: keep
-      volumes: {logs_and_caches: data}
+      volumes: {logs_and_caches: data, shared: [/new]}
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,
         before_update: true, folders: [/new]}
       route: 'shop.example.com:8080'
