@@ -23,7 +23,13 @@ def with_source_rules(context: LoadContext, settings: SourceSettings, file: Stac
     depends_on_name = not file.is_renamed and any(by_name)
     name = (declared_name(text) if depends_on_name else "") or file.name
     rules = settings.rules_for(name + settings.environment.suffix, file.path)
-    return replace(context, env_file_format=rules.env_file_format, dialect=rules.dialect, defaults=rules.defaults)
+    return replace(
+        context,
+        env_file_format=rules.env_file_format,
+        dialect=rules.dialect,
+        defaults=rules.defaults,
+        keeps_failures=settings.keeps_failures,
+    )
 
 
 def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str | None, text: bytes) -> tuple[str, str]:

@@ -72,7 +72,8 @@ class SourceSettings:
 
     `prune_limit` is the most stacks to remove at once without approval (None uses the default). `forge` and `token` configure
     posting commit statuses to a git host such as GitHub. `positions` locates each stack and directory named in the file, for
-    warnings about unknown ones. With `reverts`, a failed commit is rolled back to the last commit that converged.
+    warnings about unknown ones. With `reverts`, a failed commit is rolled back to the last commit that converged. With
+    `keeps_failures`, the file says that it isn't.
 
     `include` and `exclude` are path patterns, and `names` gives stack names by path. With `skips_errors`, a stack with an error
     doesn't stop the others. With `merges_overrides`, `compose.override.yaml` is merged into the stack file next to it.
@@ -88,6 +89,7 @@ class SourceSettings:
     token: str = ""
     positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
+    keeps_failures: bool = False
     forge_api: str = ""
     include: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
@@ -188,6 +190,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         stacks={name: _rules(rules) for name, rules in stacks.items()},
         prune_limit=configured.get("prune_limit"),
         reverts=configured.get("on_failure") == "revert",
+        keeps_failures=configured.get("on_failure") == "keep",
         forge=configured["commit_status"].get("forge", "") if "commit_status" in configured else None,
         token=configured.get("commit_status", {}).get("token", ""),
         forge_api=configured.get("commit_status", {}).get("api", ""),

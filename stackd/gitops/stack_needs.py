@@ -174,6 +174,7 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         env_file_format=loaded.around.env_file_format,
         dialect=loaded.around.dialect,
         defaults=loaded.around.defaults,
+        keeps_failures=loaded.around.keeps_failures,
     )
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     lost = (looked_up.names & ignored_variables.keys()) - loaded.environment.origins.keys() - _NOT_NEEDED

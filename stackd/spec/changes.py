@@ -43,6 +43,7 @@ _SECTIONS = {
     "drain_start_first": "x-stackd.drain",
     "drain_stop_first": "x-stackd.drain",
     "holds_connections": "x-stackd.hold_connections",
+    "on_failure": "x-stackd.on_failure",
     "pin_image": "x-stackd.pin_image",
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "max_crashes": "x-stackd.update.max_crashes",

@@ -34,7 +34,7 @@ from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.shared_mounts import without_shareable_mounts
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 
 SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 """The keys that the line fills in at the top of `.stackd.yaml`."""
@@ -55,6 +55,8 @@ def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackD
     services = dict(document.services)
     for name in chosen:
         line = services[name].extension.defaults or around.defaults
+        if includes_defaults(line, "1.3"):
+            services[name] = _with_extension(services[name], on_failure=_on_failure(services[name], around).value)
         services[name] = _filled(services[name], meant, line, as_compose=as_compose)
     return replace(document, services=services)
 
@@ -113,6 +115,14 @@ def _with_shared_logs(service: ServiceDocument, meant: ServiceDocument, *, as_co
     if _written_mounts(without_shareable_mounts(replace(meant, extension=extension))):
         return service
     return replace(service, extension=extension)
+
+
+def _on_failure(service: ServiceDocument, around: LoadContext) -> OnFailure:
+    """Choose whether a service returns with a failed release. It doesn't if a setting says that failures stay."""
+    update = service.deploy.update_config or UpdateDocument()
+    if around.keeps_failures or update.failure_action in (FailureAction.PAUSE, FailureAction.CONTINUE):
+        return OnFailure.KEEP
+    return OnFailure.REVERT_UNLESS_DATA
 
 
 def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocument:

@@ -43,7 +43,7 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 
 E = TypeVar("E", bound=StrEnum)
 
@@ -100,6 +100,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         shares_data=extension.shared is True,
         shared_mounts=shared_paths(extension),
         holds_connections=extension.hold_connections is not False,
+        on_failure=_optional(OnFailure, extension.on_failure),
         pin_image=bool(extension.pin_image),
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),

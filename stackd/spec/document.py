@@ -267,6 +267,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """Not a key of the file: see `ServiceSpec.corrections`."""
     wait_for_ports: bool | None = None
     hold_connections: bool | None = None
+    on_failure: str = ""
 
     @property
     def trigger(self) -> RunSettings | None:

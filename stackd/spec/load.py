@@ -108,6 +108,7 @@ class LoadedStack:
     """The `defaults` that the source's settings choose."""
     env_files: frozenset[str] = frozenset()
     """Those of `side_files` that were looked up for their variables."""
+    keeps_failures: bool = False
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -143,6 +144,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         loaded.around.dialect,
         around.defaults,
         frozenset(loaded.environment.files.paths),
+        around.keeps_failures,
     )
 
 

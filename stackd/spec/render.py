@@ -147,6 +147,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "executor": section.executor,
         "fence": section.fence,
         "hold_connections": section.hold_connections,
+        "on_failure": section.on_failure,
         "pin_image": section.pin_image,
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),

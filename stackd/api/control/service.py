@@ -111,6 +111,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     origins: tuple[StackOrigin, ...] = ()
     retries: bool = False
     """Also try again the services whose programs have started and failed."""
+    keeps_failure: bool = False
+    """Revert nothing on failure, whatever the files say."""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

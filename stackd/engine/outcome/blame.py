@@ -23,12 +23,12 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 
-def blamed_stacks(view: View, failed: Revision, target: Iterable[StackManifest]) -> set[str]:
-    """Return the stacks with a failure of a revision that going back to the definitions in `target` may repair."""
+def blamed_services(view: View, failed: Revision, target: Iterable[StackManifest]) -> list[Service]:
+    """Return the services with a failure of a revision that going back to the definitions in `target` may repair."""
     earlier = {view.full_service_name(stack.name, one.name): one for stack in target for one in stack.services}
     changed = affected_stacks(view, failed) or failed.changed
     own = ((row, cause) for row, cause in failures_of(view, failed) if changed is None or row.stack in changed)
-    return {row.stack for row, cause in own if _may_repair(view, failed, row, cause, earlier.get(row.name))}
+    return [row for row, cause in own if _may_repair(view, failed, row, cause, earlier.get(row.name))]
 
 
 def _may_repair(view: View, failed: Revision, service: Service, cause: Cause, earlier: ServiceManifest | None) -> bool:

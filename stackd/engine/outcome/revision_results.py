@@ -224,8 +224,8 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None
         else:
             continue
         revision = draft.revisions.get(release.revision)
-        if result.cause is not None and revision is not None and revision.reverts and revision.groups:
-            draft.more[REVERTING] = None  # another group may have decided the revision's result
+        if result.cause is not None and revision is not None and revision.may_revert:
+            draft.more[REVERTING] = None  # another stack may have decided the revision's result
 
 
 def _failed_with_replaced(draft: Draft) -> set[str]:
@@ -308,7 +308,7 @@ def _put_result(draft: Draft, revision: Revision, result: Result) -> Revision:
         revision, state=result.state, cause=result.cause, message=_describe(draft, revision, result), evidence=evidence
     )
     draft.put(row)
-    if revision.reverts and result.cause is not None:
+    if revision.may_revert and result.cause is not None:
         draft.more[REVERTING] = None
     return row
 

@@ -7,7 +7,7 @@ previous record has for it.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from stackd.engine.slots.readiness import has_converged
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
+from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of, mix_stacks
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.release_history import served_before
 from stackd.engine.state.releases import Release, Served
@@ -25,9 +25,6 @@ from stackd.engine.state.values import PreviousSpec, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import has_worked
 from stackd.spec.digest import spec_digest
-from stackd.spec.stack import NetworkSpec
-
-_Object = TypeVar("_Object", bound=NetworkSpec | FileManifest)
 
 
 class Judgement(NamedTuple):
@@ -82,14 +79,17 @@ class _Judge:
             working = {name: version for name, version in working.items() if version.settings.mode not in JOB_MODES}
         versions = self._fallbacks | working
         crash_loops = tuple(wanted.name for wanted in self._defined.services if self._is_crash_loop(wanted, versions))
+        completed_jobs = tuple(wanted.name for wanted in self._defined.services if self._has_completed(wanted))
         stack = self._stack_with(versions)
         if self._earlier is not None and stack is self._earlier.stack and stack is not self._defined:
-            return Judgement(replace(self._earlier.served, is_target=False, crash_loops=crash_loops), stack)
+            served = replace(self._earlier.served, is_target=False, crash_loops=crash_loops, completed_jobs=completed_jobs)
+            return Judgement(served, stack)
         served = Served(
             manifest=self._release.manifest if stack is self._defined else manifest_of(stack).digest,
             is_target=is_target,
             unproven=tuple(service.name for service in stack.services if service.name not in versions),
             crash_loops=crash_loops,
+            completed_jobs=completed_jobs,
         )
         return Judgement(served, stack, tuple(self._specs))
 
@@ -120,6 +120,13 @@ class _Judge:
         services = filter(None, map(self._service, self._defined.services))
         jobs = (service for service in services if service.is_deployed_job and service.stop is None)
         return [job for job in jobs if job.next is not None or not is_complete(self._view, job)]
+
+    def _has_completed(self, wanted: ServiceManifest) -> bool:
+        """Return True if the release has run a job, such as a migration, to its end."""
+        job = self._service(wanted)
+        if job is None or not job.is_deployed_job or job.revision != self._release.revision:
+            return False
+        return job.next is None and job.current_skip is None and is_complete(self._view, job)
 
     def _working_version(self, wanted: ServiceManifest) -> ServiceManifest | None:
         """Return the last version of a service that has worked during this release, or None."""
@@ -206,13 +213,7 @@ class _Judge:
         is_all_earlier = all(service in earlier.services for service in services.values())
         if is_all_earlier or not required <= services.keys():
             return earlier
-        return replace(
-            self._defined,
-            services=tuple(services.values()),
-            networks=_merged(self._defined.networks, earlier.networks),
-            configs=_merged(self._defined.configs, earlier.configs),
-            secrets=_merged(self._defined.secrets, earlier.secrets),
-        )
+        return mix_stacks(self._defined, earlier, services.values())
 
 
 def _previous_record(view: View, history: Sequence[Release]) -> Judgement | None:
@@ -220,9 +221,3 @@ def _previous_record(view: View, history: Sequence[Release]) -> Judgement | None
         if (row := view.manifests.get(served.manifest)) is not None:
             return Judgement(served, row.stack)
     return None
-
-
-def _merged(objects: tuple[_Object, ...], earlier: tuple[_Object, ...]) -> tuple[_Object, ...]:
-    """Add the objects that a release has removed, which earlier versions of its services may need."""
-    names = {item.name for item in objects}
-    return (*objects, *(item for item in earlier if item.name not in names))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.base.ids import BlobDigest
+from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
@@ -27,6 +27,11 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     if stored is None or deployed is None or stored.spec.container.digest != deployed.spec.container.digest:
         return False
     return is_same_spec(stored.spec, deployed.spec)
+
+
+def has_program(view: View, service: Service, spec: SpecDigest, wanted: ServiceManifest) -> bool:
+    """Return True if one of a service's task specs is that of the manifest `wanted`, whatever their settings."""
+    return has_definition(view, msgspec.structs.replace(service, spec=spec, settings=wanted.settings, next=None), wanted)
 
 
 def is_same_version(stored: ServiceSettings, wanted: ServiceSettings) -> bool:

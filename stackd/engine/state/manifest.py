@@ -7,7 +7,10 @@ The state keeps the manifests of recent deployments for diffs and reverts.
 from __future__ import annotations
 
 import hashlib
-from typing import ClassVar
+from collections.abc import Iterable
+from typing import ClassVar, TypeVar
+
+from msgspec.structs import replace
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.ids import BlobDigest, ManifestDigest, SpecDigest
@@ -54,6 +57,11 @@ class StackManifest(Record):
     secrets: tuple[FileManifest, ...] = ()
     externals: tuple[External, ...] = ()
 
+    @property
+    def returns_on_failure(self) -> bool:
+        """Return True if any service asks to be reverted when this release fails."""
+        return any(service.settings.returns_with_release for service in self.services)
+
 
 class Manifest(Record, tag="manifest"):
     """The stored definition of a stack as it was deployed. Records of deployments reference it by digest, so an unchanged stack
@@ -72,3 +80,22 @@ class Manifest(Record, tag="manifest"):
 
 def manifest_of(stack: StackManifest) -> Manifest:
     return Manifest(digest=ManifestDigest(hashlib.sha256(encode_for_digest(stack)).hexdigest()[:32]), stack=stack)
+
+
+def mix_stacks(stack: StackManifest, other: StackManifest, services: Iterable[ServiceManifest]) -> StackManifest:
+    """Return `stack` with `services`, some of which come from its `other` version and may need the objects of that."""
+    return replace(
+        stack,
+        services=tuple(services),
+        networks=_merged(stack.networks, other.networks),
+        configs=_merged(stack.configs, other.configs),
+        secrets=_merged(stack.secrets, other.secrets),
+    )
+
+
+_Object = TypeVar("_Object", bound=NetworkSpec | FileManifest)
+
+
+def _merged(objects: tuple[_Object, ...], others: tuple[_Object, ...]) -> tuple[_Object, ...]:
+    names = {item.name for item in objects}
+    return (*objects, *(item for item in others if item.name not in names))

@@ -75,7 +75,8 @@ def revert_targets(view: View, history: Sequence[Release]) -> Iterator[tuple[Rel
     present = content_of(view, history[-1].manifest)
     for release, served in served_before(history):
         content = content_of(view, served.manifest)
-        if content is None or content == present or release.number == history[-1].restores:
+        is_restored = release.number == history[-1].restores and not history[-1].stayed
+        if content is None or content == present or is_restored:
             continue
         unproven = (service for service in content.services if service.name in served.unproven)
         if all(present is not None and service in present.services for service in unproven):

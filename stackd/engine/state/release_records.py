@@ -44,21 +44,37 @@ def restored_release(view: View, history: Sequence[Release], stack: StackManifes
 
 def next_release(view: View, history: Sequence[Release], stack: str, manifest: ManifestDigest, revision: Revision) -> Release:
     """Return the release that `revision` adds to a stack's `history`. A rollback keeps the commit of what it restores."""
-    content = content_of(view, manifest) if revision.back_from or revision.is_partial else None
-    earlier = restored_release(view, history, content) if content is not None else None
-    origin = earlier or revision
-    return Release(
+    release = Release(
         stack=stack,
         number=history[-1].number + 1 if history else 1,
         manifest=manifest,
         revision=revision.id,
         source=revision.source,
-        label=origin.label,
-        author=origin.author,
-        subject=origin.subject[:SUBJECT_MAX],
+        label=revision.label,
+        author=revision.author,
+        subject=revision.subject[:SUBJECT_MAX],
         principal=revision.principal,
         created_at=revision.created_at,
-        restores=earlier.restores or earlier.number if earlier is not None and revision.back_from else 0,
+    )
+    if not (revision.back_from or revision.is_partial):
+        return release
+    content = content_of(view, manifest)
+    if content is None or (earlier := restored_release(view, history, content)) is None:
+        return release
+    if revision.back_from:
+        return as_return_to(release, earlier)
+    return replace(release, label=earlier.label, author=earlier.author, subject=earlier.subject)
+
+
+def as_return_to(release: Release, earlier: Release) -> Release:
+    """Return the release of a rollback, with the commit and the number of the one that it restores."""
+    return replace(
+        release,
+        label=earlier.label,
+        author=earlier.author,
+        subject=earlier.subject,
+        restores=earlier.restores or earlier.number,
+        stayed=earlier.stayed,
     )
 
 

@@ -26,6 +26,7 @@ class Served(Record):
     - `is_target`: the release's own changes worked, so a user's rollback stops here.
     - `unproven`: the services of which no version has worked. `manifest` has them as the release defines them.
     - `crash_loops`: the services whose version in this release did nothing but crash.
+    - `completed_jobs`: the jobs that this release has run to their end. No rollback undoes what they did.
     """
 
     needs_level: ClassVar[int] = 9
@@ -34,6 +35,7 @@ class Served(Record):
     is_target: bool
     unproven: tuple[str, ...] = ()
     crash_loops: tuple[str, ...] = ()
+    completed_jobs: tuple[str, ...] = ()
 
 
 class Release(Record, tag="release"):
@@ -45,6 +47,7 @@ class Release(Record, tag="release"):
     - `restores`: for a rollback, the number of the release that brought its content; otherwise 0.
     - `is_undone`: a rollback with data has discarded what its migrations did.
     - `served`: set when a deployment replaces it. Rollbacks and reverts read it through `what_served`.
+    - `stayed`: the services that a revert has left on a later version than that of the release which it `restores`.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -66,6 +69,7 @@ class Release(Record, tag="release"):
     restores: int = 0
     is_undone: bool = False
     served: Annotated[Served | None, since(9)] = None
+    stayed: Annotated[tuple[str, ...], since(9)] = ()
 
     @property
     def key(self) -> str:

@@ -109,6 +109,7 @@ class DeployHandlers:
             base_version=request.base_version,
             places=request.places,
             reverts=request.reverts,
+            keeps_failure=request.keeps_failure,
             alone=request.alone,
             homes=request.homes,
             repositories=tuple((origin.stack, repositories_to_store(origin)) for origin in request.origins),

@@ -83,7 +83,7 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
         raise Refused("cluster.upgrading", message, hint="upgrade all managers, or name a revision from `stackd history`")
     if request.to:
         target = _find_release(stack, history, request.to)
-    elif with_data and history and history[-1].restores:
+    elif with_data and history and history[-1].restores and not history[-1].stayed:
         target = history[-1]  # only the data is left to restore
     elif stack in view.stacks and not with_data and is_changed_since_release(view, history):
         target = history[-1]

@@ -467,7 +467,7 @@ SOURCES = _group(
     Key(
         "on_failure",
         Kind.SWITCH,
-        "Keep a commit that fails to deploy (default), or revert to the last successfully deployed commit.",
+        "Revert every commit that fails to deploy, or keep it unless its files say otherwise (default).",
         "--on-failure",
         field="reverts",
         choices=("keep", "revert"),

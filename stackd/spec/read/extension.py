@@ -22,7 +22,7 @@ from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, UnlessData
+from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
@@ -99,6 +99,7 @@ def _common(fields: Fields) -> Extension:
         executor=fields.read("executor", lambda field: field.choice(EXECUTORS), ""),
         fence=fields.read("fence", Value.boolean, None),
         hold_connections=fields.read("hold_connections", Value.boolean, None),
+        on_failure=fields.read("on_failure", lambda field: field.choice(tuple(OnFailure)), ""),
         pin_image=fields.read("pin_image", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),

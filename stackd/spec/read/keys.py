@@ -142,7 +142,7 @@ _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the service
 
 STACK_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket"
-    " defaults dialect env_file rehearse volumes",
+    " defaults dialect env_file on_failure rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -152,7 +152,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup confirm route",
+    " backup confirm on_failure route",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,

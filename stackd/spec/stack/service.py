@@ -42,6 +42,13 @@ class UnlessData(enum.StrEnum):
     ROLLBACK_ORDER = "rollback_config.order"
 
 
+class OnFailure(enum.StrEnum):
+    """The fate of a service when a release of its stack fails (design/061)."""
+
+    KEEP = "keep"
+    REVERT_UNLESS_DATA = "revert-unless-data"
+
+
 class UpdateConfig(Record):
     """The settings of a rolling update or rollback.
 
@@ -224,6 +231,12 @@ class ServiceSettings(Record):
     """New TCP connections wait while the next task is on its way. Otherwise they are refused at once."""
     shared_mounts: Annotated[tuple[str, ...], since(9)] = ()
     """The paths in the container whose mounts are safe for two versions (`engine.state.exclusive_data`)."""
+    on_failure: Annotated[OnFailure | None, since(9)] = None
+    """None is like KEEP, but nobody has chosen it."""
+
+    @property
+    def returns_with_release(self) -> bool:
+        return self.on_failure is OnFailure.REVERT_UNLESS_DATA
 
     @property
     def ignores_ports(self) -> bool:

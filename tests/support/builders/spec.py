@@ -153,6 +153,7 @@ services:
       drain: start-first
       executor: process
       hold_connections: false
+      on_failure: keep
       update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],
         wait_for_ports: false}
       unhealthy: keep

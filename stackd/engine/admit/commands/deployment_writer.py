@@ -103,9 +103,11 @@ class DeploymentWriter:
         draft = self._draft
         self._protect_jobs(manifest.name)
         if (history := self._histories.get(manifest.name)) is not None:
-            same = releases_with(draft, history, manifest)
+            mixture = self._given.mixture_of(manifest.name)
+            target = manifest if mixture is None else mixture.origin
+            same = releases_with(draft, history, target)
             self._skips_jobs = self._restores_data or not lacks_migrations(history, same)
-            has_worked = any(release.has_worked for release in same) or bool(releases_that_served(draft, history, manifest))
+            has_worked = any(release.has_worked for release in same) or bool(releases_that_served(draft, history, target))
             self._has_run_before = self._skips_jobs and has_worked
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
         restored = self._restore_serving(manifest)

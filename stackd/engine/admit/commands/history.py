@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.commands.releases import Outgoing, record_releases, replaces_release
 from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
-from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
+from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.phases import FETCH
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.state.draft import Draft
@@ -51,7 +51,15 @@ def record_revision(
         revision = _with_other_stacks(draft, source, revision)
     if isinstance(given, DeployCommit) and len(groups := _groups_of(draft, given, changed)) > 1:
         revision = replace(revision, groups=groups)
-    draft.put(replace(revision, changed=tuple(sorted(changed))))
+    draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, changed)))
+
+
+def _reverts_services(view: View, given: DeployRevision, changed: Set[str]) -> bool:
+    """Return True if a deployment has changed a stack that asks to be reverted, and that has an earlier release."""
+    if given.is_rollback or (isinstance(given, ApplyStacks) and given.keeps_failure):
+        return False
+    asking = (stack.name for stack in given.stacks if stack.name in changed and stack.returns_on_failure)
+    return any(len(view.stored_releases(name)) > 1 for name in asking)
 
 
 def _groups_of(view: View, commit: DeployCommit, changed: Set[str]) -> tuple[tuple[str, ...], ...]:

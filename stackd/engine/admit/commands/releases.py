@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import DeployCommit, DeployRevision, RestoreStacks
+from stackd.engine.admit.inputs import DeployCommit, DeployRevision, Mixture, RestoreStacks
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.outcome.served import Judgement, judge_release
 from stackd.engine.slots.manifest_retention import entry_has_space
@@ -17,7 +17,7 @@ from stackd.engine.state.holds import end_failure_action_hold
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Stack
 from stackd.engine.state.release_history import definition_of, release_histories
-from stackd.engine.state.release_records import as_replaced, next_release
+from stackd.engine.state.release_records import as_replaced, as_return_to, next_release, restored_release
 from stackd.engine.state.releases import RELEASES_LEVEL, Release, Served
 from stackd.engine.state.view import View
 
@@ -80,12 +80,20 @@ def record_releases(
             released.append(stack.name)
             end_failure_action_hold(draft, history[-1].source, stack.name)
             history[-1] = _with_served(draft, as_replaced(history[-1], draft.now), outgoing.judgements.get(stack.name))
-            history.append(next_release(draft, history, stack.name, digest, revision))
+            added = next_release(draft, history, stack.name, digest, revision)
+            history.append(_with_origin(draft, history, added, given.mixture_of(stack.name)))
         elif digest in draft.manifests:
             history[-1] = replace(history[-1], manifest=digest)
         for release in history:
             draft.put(release)
     return released
+
+
+def _with_origin(view: View, history: Sequence[Release], release: Release, mixture: Mixture | None) -> Release:
+    """Let the release that a revert has put together count as a return to the one that it started from."""
+    if mixture is None or (origin := restored_release(view, history, mixture.origin)) is None:
+        return release
+    return replace(as_return_to(release, origin), stayed=tuple(sorted({*origin.stayed, *mixture.stayed})))
 
 
 def replaces_release(view: View, given: DeployRevision) -> bool:

@@ -1,5 +1,5 @@
 """Automatic revert of a failed revision (`--on-failure revert`): each service of the failed group returns to what worked
-just before, and its stack is held there (`holds`).
+just before, and its stack is held there (`holds`). If only its services ask for that, some may stay (`revert_plan`).
 
 The revert runs in the engine step after the failure was detected, and is checked again after a leader change. A revert that
 fails is not itself reverted.
@@ -7,22 +7,23 @@ fails is not itself reverted.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.time import MILLISECOND, after
 from stackd.engine.admit.commands.deploy import restore_stacks
+from stackd.engine.admit.commands.revert_plan import UNRELATED, RevertPlan, limit_to_returning
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.blame import blamed_stacks
+from stackd.engine.outcome.blame import blamed_services
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of
-from stackd.engine.state.model import Revision
+from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import release_histories, restorable_manifest, revert_targets, rollback_targets
 from stackd.engine.state.release_records import restored_release
@@ -34,7 +35,6 @@ FAILED_TO_REVERT = "revision.stays"
 """Kind of the event that explains why a failed deployment could not be reverted automatically."""
 
 _NO_TARGET = "no earlier revision was deployed successfully"
-_UNRELATED = "revision.unrelated"
 
 _Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
 """Chooses what a stack with these releases returns to."""
@@ -50,7 +50,7 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
             draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
             continue
         refusal = _try_revert(draft, dirty, failed, _last_served)
-        if refusal is not None and refusal.reply.code != _UNRELATED:  # versions of several releases may conflict
+        if refusal is not None and refusal.reply.code != UNRELATED:  # versions of several releases may conflict
             refusal = _try_revert(draft, dirty, failed, _last_whole_release)
         if refusal is not None:
             _emit_event_once(draft, failed, refusal.reply.message)
@@ -77,7 +77,7 @@ def _last_whole_release(view: View, history: Sequence[Release]) -> ManifestDiges
 def _failed_groups(view: View) -> Iterator[Revision]:
     """Yield the failed revisions that are to be reverted. One that has several groups is narrowed to each that has failed."""
     for revision in view.revisions.values():
-        if not revision.reverts or revision.back_from:
+        if not revision.may_revert:
             continue
         if not revision.groups and revision.state in FAILURES:
             yield revision
@@ -122,17 +122,28 @@ def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
 
 
 def _revert_deployment(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
-    is_below_releases = bool(failed.source) and failed.changed is None
-    command = _revert_source(view, failed) if is_below_releases else _revert_stacks(view, failed, choose)
-    blamed = blamed_stacks(view, failed, command.stacks)
+    if failed.source and failed.changed is None:
+        command = _revert_source(view, failed)
+        _blame(view, failed, command.stacks)
+        return command
+    plan = _plan_revert(view, failed, choose)
+    blamed = _blame(view, failed, plan.targets.values())
+    if not failed.reverts:
+        plan = limit_to_returning(view, failed, plan, blamed)
+    failed_stacks = {service.stack for service in blamed}.intersection(failed.changed or ())
+    return replace(_revert_stacks(view, failed, plan), failed=tuple(sorted(failed_stacks)), mixtures=plan.mixtures)
+
+
+def _blame(view: View, failed: Revision, targets: Iterable[StackManifest]) -> list[Service]:
+    blamed = blamed_services(view, failed, targets)
     if failed.state is RevisionState.FAILED and not blamed:
-        raise Refusal(_UNRELATED, "the failure does not come from a change since the last successful revision")
-    return replace(command, failed=tuple(sorted(blamed.intersection(failed.changed or ()))))
+        raise Refusal(UNRELATED, "the failure does not come from a change since the last successful revision")
+    return blamed
 
 
-def _revert_stacks(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
-    """Build the command that returns each changed stack to what worked before, and removes those that a commit has
-    added. A source's first stacks stay, so that their failure can be examined.
+def _plan_revert(view: View, failed: Revision, choose: _Choice) -> RevertPlan:
+    """Return each changed stack to what worked before, and remove those that a commit has added. A source's first stacks
+    stay, so that their failure can be examined.
     """
     histories = _unreplaced(view, failed)
     targets: dict[Release, StackManifest] = {}
@@ -144,16 +155,19 @@ def _revert_stacks(view: View, failed: Revision, choose: _Choice) -> RestoreStac
     earlier = (one for one in view.releases.values() if one.source == failed.source and one.created_at < failed.created_at)
     if not targets and not (created and any(one.has_worked for one in earlier)):
         raise Refusal("revision.gone", _NO_TARGET)
-    stacks = tuple(targets.values())
+    return RevertPlan(targets, created)
+
+
+def _revert_stacks(view: View, failed: Revision, plan: RevertPlan) -> RestoreStacks:
+    stacks = tuple(plan.targets.values())
     if not failed.source:
-        return _command(failed, max(targets, key=lambda one: one.created_at), stacks, ())
+        return _command(failed, max(plan.targets, key=lambda release: release.created_at), stacks, ())
     latest = latest_revision(view, failed.source) or failed
-    if latest == failed and (restored := _restored_revision(view, failed, stacks, created)) is not None:
-        return _command(failed, restored, stacks, created)
-    subject = f"revert of {', '.join(sorted({*created, *(stack.name for stack in stacks)}))}"
-    return replace(
-        _command(failed, latest, stacks, created), author="", subject=subject, reverts=latest.reverts, is_partial=True
-    )
+    if latest == failed and (restored := _restored_revision(view, failed, stacks, plan.prune)) is not None:
+        return _command(failed, restored, stacks, plan.prune)
+    subject = f"revert of {', '.join(sorted({*plan.prune, *(stack.name for stack in stacks)}))}"
+    command = _command(failed, latest, stacks, plan.prune)
+    return replace(command, author="", subject=subject, reverts=latest.reverts, is_partial=True)
 
 
 def _restored_revision(

@@ -26,6 +26,13 @@ class StageContent(Record):
     stacks: tuple[StackManifest, ...] = ()
 
 
+class Mixture(Record):
+    """The origin of a definition that a revert has put together: `origin`, except for the services that have `stayed`."""
+
+    origin: StackManifest
+    stayed: tuple[str, ...]
+
+
 class DeployRevision(Record, kw_only=True):
     """The base of the commands that write a set of stacks atomically. Each subclass is one intent.
 
@@ -62,6 +69,10 @@ class DeployRevision(Record, kw_only=True):
         """Return the names of all stacks of the revision, including those that admission has left out of `stacks`."""
         return tuple(stack.name for stack in self.stacks)
 
+    def mixture_of(self, stack: str) -> Mixture | None:
+        """Return the origin of a stack's definition, if only some of its services return to an earlier one."""
+        return None
+
     @property
     def is_rollback(self) -> bool:
         """Return True if the command rejects what its stacks run."""
@@ -75,6 +86,7 @@ class ApplyStacks(DeployRevision):
     - `alone`: each stack is new and has one standalone service with the stack's name.
     - `homes`: the nodes that already have the services' volume data.
     - `repositories`: the values of `Stack.repositories`, by stack. An older cluster drops them.
+    - `keeps_failure`: revert nothing, whatever the files say.
     """
 
     source: str = ""
@@ -82,6 +94,7 @@ class ApplyStacks(DeployRevision):
     alone: Annotated[bool, since(4)] = False
     homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
     repositories: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    keeps_failure: bool = False
 
 
 class DeployCommit(DeployRevision):
@@ -143,6 +156,10 @@ class RestoreStacks(DeployRevision):
     is_partial: Annotated[bool, since(8)] = False
     data_rollback: Annotated[str, since(7)] = ""
     failed: tuple[str, ...] = ()
+    mixtures: tuple[Mixture, ...] = ()
+
+    def mixture_of(self, stack: str) -> Mixture | None:
+        return next((mixture for mixture in self.mixtures if mixture.origin.name == stack), None)
 
     @property
     def is_rollback(self) -> bool:

@@ -145,6 +145,12 @@ class Revision(Record, tag="revision"):
     """The `changed` stacks by group (`stack_groups`), or () if they all go together."""
     concerns: Annotated[tuple[str, ...], since(9)] = ()
     """If it has changed no stack, those that its commit changes in other environments."""
+    reverts_services: Annotated[bool, since(9)] = False
+    """On failure, revert the services that have `on_failure: revert-unless-data`."""
+
+    @property
+    def may_revert(self) -> bool:
+        return (self.reverts or self.reverts_services) and not self.back_from
 
     @property
     def key(self) -> str:

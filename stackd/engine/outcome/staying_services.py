@@ -1,0 +1,116 @@
+"""Decides which services stay on a failed release when the others return (`on_failure: revert-unless-data`, design/061).
+
+Old code never starts on data that a newer version has opened. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from msgspec.structs import replace
+
+from stackd.engine.slots.slots import Slot, slots_of, spec_of
+from stackd.engine.state.definitions import has_definition, has_program
+from stackd.engine.state.dirty import JOB_MODES
+from stackd.engine.state.exclusive_data import exclusive_data
+from stackd.engine.state.manifest import ServiceManifest, StackManifest, mix_stacks
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import normalize_name
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.view import View
+
+
+def find_staying(view: View, failed: StackManifest, target: StackManifest) -> set[str]:
+    """Return the keys of the services that must not return from the release `failed` to `target`.
+
+    One that the release has removed stays away if its data has gone to a successor.
+    """
+    earlier = {old.name: old for old in target.services}
+    staying: set[str] = set()
+    opened: set[str] = set()
+    for wanted in failed.services:
+        service = view.service_named(f"{failed.name}_{wanted.name}")
+        old = earlier.get(wanted.name)
+        if service is None or service.is_deployed_job:
+            continue  # a rollback restores a job's definition without running it
+        if old is not None and has_definition(view, replace(service, next=None), old):
+            continue
+        if has_opened_data(view, service, old):
+            staying.add(wanted.name)
+            opened |= _data_sources(view, service)
+        elif not wanted.settings.returns_with_release:
+            staying.add(wanted.name)
+    staying.update(old.name for old in target.services if _would_start_on(view, target.name, old, opened))
+    return staying | _added_dependencies(failed, staying, earlier.keys())
+
+
+def keep_staying(view: View, failed: StackManifest, target: StackManifest, staying: Set[str]) -> StackManifest:
+    """Return `target`, with the `staying` services as they are now."""
+    if not staying:
+        return target
+    services = {old.name: old for old in target.services if old.name not in staying}
+    for wanted in failed.services:
+        service = view.service_named(f"{failed.name}_{wanted.name}")
+        if service is None or wanted.name not in staying:
+            continue
+        if has_definition(view, service, wanted):
+            services[wanted.name] = wanted
+        else:  # it was changed by hand since
+            services[wanted.name] = replace(wanted, spec=service.submitted.spec, settings=service.submitted.settings)
+    return mix_stacks(target, failed, (services[name] for name in sorted(services)))
+
+
+def has_opened_data(view: View, service: Service, old: ServiceManifest | None) -> bool:
+    """Return True if a service has data that two versions can't share, and another program than `old` has had it last."""
+    if not exclusive_data(view, service, spec_of(view, service.spec)):
+        return False
+    started = [task for slot in slots_of(view, service).values() if (task := _last_started(view, slot)) is not None]
+    if old is None:
+        return bool(started)
+    if not started:  # the records that would tell have been deleted
+        return not has_program(view, service, service.spec, old)
+    return not all(has_program(view, service, task.spec, old) for task in started)
+
+
+def _last_started(view: View, slot: Slot) -> Task | None:
+    return next((task for task in reversed(slot.tasks) if _may_have_started(view, task)), None)
+
+
+def _may_have_started(view: View, task: Task) -> bool:
+    """Return True if a task's program has run, or if its node may start it before a revert arrives there."""
+    status = view.status_of(task.id)
+    if status.running_at or status.exit_code is not None:
+        return True
+    if is_terminal(status.state):
+        return status.state is TaskState.FAILED or status.listeners is not None or bool(status.checked_since)
+    is_due = task.desired is TaskState.RUNNING and bool(task.node_id) and not status.lacks_image
+    return is_due or status.state is TaskState.STARTING
+
+
+def _data_sources(view: View, service: Service) -> set[str]:
+    spec = spec_of(view, service.spec)
+    targets = exclusive_data(view, service, spec)
+    return {normalize_name(mount.source) for mount in spec.container.mounts if mount.source and mount.target in targets}
+
+
+def _would_start_on(view: View, stack: str, old: ServiceManifest, opened: Set[str]) -> bool:
+    """Return True if the return to `old` would start a program that mounts any of the `opened` data."""
+    if not any(normalize_name(mount.source) in opened for mount in spec_of(view, old.spec).container.mounts):
+        return False
+    service = view.service_named(f"{stack}_{old.name}")
+    if service is None:
+        return old.settings.mode not in JOB_MODES or old.settings.run is not None
+    return not (service.is_deployed_job or has_program(view, service, service.spec, old))
+
+
+def _added_dependencies(failed: StackManifest, staying: Set[str], earlier: Set[str]) -> set[str]:
+    """Return the services that the release has added, and that the `staying` ones need, directly or not."""
+    needs = {wanted.name: wanted.settings.depends_on for wanted in failed.services}
+    found: set[str] = set()
+    left = list(staying)
+    while left:
+        for dependency in needs.get(left.pop(), ()):
+            if dependency.service in needs and dependency.service not in earlier and dependency.service not in found:
+                found.add(dependency.service)
+                left.append(dependency.service)
+    return found
