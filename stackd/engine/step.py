@@ -49,6 +49,7 @@ from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
 from stackd.engine.slots import reaper
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
+from stackd.engine.slots.crash_loops import schedule_crash_loop_check
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.port_waits import find_port_wait
@@ -350,6 +351,7 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
     slots = SlotSet(draft, service, scope)
     schedule_stability_check(slots)
+    schedule_crash_loop_check(slots)
     watch_deadline(draft, service)
     reaper.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services

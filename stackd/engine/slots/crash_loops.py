@@ -1,17 +1,75 @@
-"""Recognizes a version that has outlived its monitor period, but has done nothing but crash since (design/061)."""
+"""Recognizes the crash loops of programs that outlive their monitor period, and so seem to work between two crashes."""
 
 from __future__ import annotations
 
-from stackd.base.time import Instant, after
-from stackd.engine.slots.readiness import is_stable
+from typing import NamedTuple
+
+from stackd.base.time import MINUTE, Duration, Instant, after
+from stackd.engine.slots.readiness import consecutive_failures, is_ready, is_stable, ready_at
 from stackd.engine.slots.restart_attempts import failure_count
+from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, slots_of
-from stackd.engine.state.model import Service
+from stackd.engine.state.dirty import stability_wakeup_key
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.restart_rules import SHORT_RUN
 from stackd.engine.state.view import View
 
 CRASHES_IN_A_LOOP = 2
 """Number of crashes in a row that are no accident."""
+
+LONG_RUN = Duration(10 * MINUTE)
+"""A task that has run for this long is no part of a loop, as in Kubernetes."""
+
+
+class CrashLoop(NamedTuple):
+    """A replica that keeps crashing. `running` is the task that hasn't yet, and `crashed` the last that has, if it is kept."""
+
+    running: Task
+    crashed: Task | None
+
+
+def find_crash_loop(view: View, service: Service) -> CrashLoop | None:
+    """Return a replica that has crashed repeatedly, and whose running task hasn't clearly outlived those before it."""
+    if service.iteration or not any(task.failures >= CRASHES_IN_A_LOOP for task in view.each_task_of_service(service.id)):
+        return None
+    for slot in slots_of(view, service).values():
+        for task in slot.live:
+            if not view.has_passed(_loop_end(view, slot, task)):
+                crashed = consecutive_failures(view, slot, task)
+                return CrashLoop(task, crashed[-1] if crashed else None)
+    return None
+
+
+def schedule_crash_loop_check(slots: SlotSet) -> None:
+    """Set a timer for the end of each crash loop. It writes a log entry, because readers know only the last one's time."""
+    if slots.service.iteration:
+        return
+    for slot in slots:
+        for task in slot.live:
+            slots.draft.wake(_loop_end(slots.draft, slot, task), stability_wakeup_key(slots.service.id))
+
+
+def _loop_end(view: View, slot: Slot, task: Task) -> Instant:
+    """Return when a running task will have lasted twice as long as the last crashed ones, or 0 if it follows no loop."""
+    if task.failures < CRASHES_IN_A_LOOP or not is_ready(view, task):
+        return Instant(0)
+    crashed = consecutive_failures(view, slot, task)[-CRASHES_IN_A_LOOP:]
+    if len(crashed) < CRASHES_IN_A_LOOP:
+        is_history_cut = len(slot.tasks) <= CRASHES_IN_A_LOOP
+        if is_history_cut and task.short_runs >= CRASHES_IN_A_LOOP:
+            return after(ready_at(view, task), SHORT_RUN)
+        return Instant(0)
+    longest = max(_run_time(view, earlier) for earlier in crashed)
+    if longest >= LONG_RUN:
+        return Instant(0)
+    return after(ready_at(view, task), Duration(min(2 * longest, LONG_RUN)))
+
+
+def _run_time(view: View, ended: Task) -> Duration:
+    status = view.status_of(ended.id)
+    if not status.running_at:
+        return Duration(0)
+    return Duration(status.at - status.running_at)
 
 
 def has_only_crashed(view: View, service: Service) -> bool:

@@ -19,6 +19,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
+from stackd.engine.slots.crash_loops import find_crash_loop
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.members import describe_override, describe_wait
@@ -165,6 +166,17 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         )
     worst = worst or next(iter(conditions), None)
     return worst.resolve() if worst is not None else None
+
+
+def crash_loop_condition(view: View, service: Service) -> ServiceCondition | None:
+    """Return the condition of a service that is only between two crashes. That is reported, but delays no deployment."""
+    loop = find_crash_loop(view, service)
+    if loop is None:
+        return None
+    if loop.crashed is not None:
+        return _degraded_by(view, service, loop.crashed).resolve()
+    what = f"{task_name(service, loop.running)} failed {loop.running.failures} times"
+    return ServiceCondition(DEGRADED, ConditionKind.FAILING, what, task=loop.running)
 
 
 def _with_missing_member(view: View, service: Service, scope: Scope, wait: ServiceCondition) -> ServiceCondition:

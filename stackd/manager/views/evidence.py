@@ -16,8 +16,8 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
-from stackd.manager.views.ports import PORT_RULE_SWITCH, UNSERVED_PORT, advice_on_ports
+from stackd.manager.views.hints import PORT_RULE_SWITCH, RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
+from stackd.manager.views.ports import UNSERVED_PORT, advice_on_ports
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
 

@@ -32,6 +32,8 @@ def _advice(pattern: str, text: str) -> Advice:
 
 REPAIR_CREDENTIALS = "repair the credential helper or the Docker config.json of the daemon's user on {node}"
 
+PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd.update.wait_for_ports: false`"
+
 RAISE_MEMORY_LIMIT = "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use"
 
 SET_MEMORY_LIMIT = (

@@ -247,7 +247,7 @@ def name_problems(
         served = (
             route for route, winner in routes if route.name in activity.routes and not _unserved_reason(view, route, winner)
         )
-        yield from server_error_problems(now or view.now, served, activity)
+        yield from server_error_problems(view, now or view.now, served, activity)
     elif unserved := [route.name for route, _ in routes]:
         more = f" and {len(unserved) - 1} more" if len(unserved) > 1 else ""
         yield ProblemView(

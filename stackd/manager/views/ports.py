@@ -14,12 +14,11 @@ from stackd.engine.state.routes import has_ingress_node
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver
+from stackd.manager.views.hints import PORT_RULE_SWITCH
 from stackd.manager.views.tasks import task_name
 
 UNSERVED_PORT = "port"
 """Kind of the problem of a port on which nothing listens."""
-
-PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd.update.wait_for_ports: false`"
 
 SLOW_START_NS = 30 * SECOND
 """Time for which a running task may listen on nothing without a warning."""

@@ -22,7 +22,7 @@ from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.schedule.writer_gate import VOLUME_SHARED
-from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
+from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.holds import hold_of
@@ -41,10 +41,12 @@ from stackd.engine.state.volume_copies import (
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.broken_tiers import find_broken_tier
 from stackd.manager.views.canaries import canary_problem
 from stackd.manager.views.drift import has_left_definition, rollback_cause
 from stackd.manager.views.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.hints import (
+    PORT_RULE_SWITCH,
     REPAIR_CREDENTIALS,
     advice_on,
     advice_on_entry_port,
@@ -59,7 +61,7 @@ from stackd.manager.views.hints import (
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
-from stackd.manager.views.ports import PORT_RULE_SWITCH, with_port_switch
+from stackd.manager.views.ports import with_port_switch
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
 from stackd.manager.views.service_health import failure_cause, has_no_node, unavailable_nodes
@@ -127,6 +129,7 @@ def service_problem(
         return None
     if service.stop is not None and not service.frozen:
         return _stop_problem(view, service, service.stop)
+    trouble = trouble or crash_loop_condition(view, service)
     if trouble is None:
         return _no_node_problem(view, service) if has_no_node(view, service) else _drift_problem(view, service)
     now, shortfall = now or view.now, find_shortfall(view, service)
@@ -304,6 +307,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         if trouble.kind in (ConditionKind.FAILING, ConditionKind.GIVEN_UP, ConditionKind.UNDERWAY)
         else None
     )
+    if trouble.kind is ConditionKind.FAILING and (tier := find_broken_tier(view, service)) is not None:
+        return f"check {tier.name} first, on which it depends and which doesn't work either; {logs}"
     if advice is not None:
         return format_advice(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
     again = f"if the cause is gone, {retry_step(view, service)}"

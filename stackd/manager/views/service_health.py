@@ -5,7 +5,7 @@ has nothing left to do for it.
 from __future__ import annotations
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.health import DEGRADED, HEALTHY, PROGRESSING, ServiceCondition
+from stackd.engine.slots.health import DEGRADED, HEALTHY, PROGRESSING, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.slots import accepts_tasks, node_matches
 from stackd.engine.state.model import Service
 from stackd.engine.state.outcomes import Cause
@@ -21,6 +21,8 @@ def reported_health(view: View, service: Service, trouble: ServiceCondition | No
     if trouble is not None:
         is_overdue = trouble.health == PROGRESSING and failure_cause(view, service) is not None
         return DEGRADED if is_overdue else trouble.health, trouble.message
+    if (loop := crash_loop_condition(view, service)) is not None:
+        return loop.health, loop.message
     for problem in problems_of_job(view, service, view.now) if service.runs is not None else ():
         if not problem.expected:
             return DEGRADED, f"{problem.what}: {problem.why}"

@@ -8,9 +8,12 @@ from itertools import pairwise
 
 from stackd.api.views import ProblemView, RouteTrafficView
 from stackd.base.time import MINUTE, SECOND, Instant
+from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES, Counts, add_counts
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series
 from stackd.manager.ingress.resolved_route import ResolvedRoute
+from stackd.manager.views.broken_tiers import find_broken_neighbours, find_broken_tier, tiers_behind
 
 SERVER_ERRORS = "errors"
 """Kind of the problem of a service that answers mostly with 5xx."""
@@ -57,24 +60,39 @@ def _quantile(counts: Counts, share: float) -> float | None:
     return LATENCY_BOUNDS_MS[-1] / 1000
 
 
-def server_error_problems(now: Instant, routes: Iterable[ResolvedRoute], activity: IngressActivity) -> Iterator[ProblemView]:
+def server_error_problems(
+    view: View, now: Instant, routes: Iterable[ResolvedRoute], activity: IngressActivity
+) -> Iterator[ProblemView]:
     """Yield a problem for each service for which most of the latest responses on its `routes` were 5xx."""
-    by_service: defaultdict[tuple[str, str], dict[str, Series]] = defaultdict(dict)
+    by_service: defaultdict[str, dict[str, Series]] = defaultdict(dict)
+    services: dict[str, Service] = {}
     for route in routes:
-        by_service[route.service.stack, route.service.name][route.name] = activity.routes[route.name]
-    for (stack, service_name), series in by_service.items():
+        by_service[route.service.name][route.name] = activity.routes[route.name]
+        services[route.service.name] = route.service
+    for name, series in by_service.items():
         samples = [sample for one in series.values() for sample in one.samples if now - sample.at < HISTORY_NS]
         *others, errors = _latest(samples)
         if errors > sum(others) and errors + sum(others) >= MIN_RESPONSES:
-            yield ProblemView(
-                level="act",
-                kind=SERVER_ERRORS,
-                subject=service_name,
-                stack=stack,
-                what=f"{service_name} answers most requests with a server error",
-                why=f"{errors} of the last {errors + sum(others)} responses for {', '.join(list(series)[:3])} were 5xx",
-                next=f"run `stackd logs {service_name}` to see the errors, and check the route's port",
-            )
+            why = f"{errors} of the last {errors + sum(others)} responses for {', '.join(list(series)[:3])} were 5xx"
+            yield _server_error_problem(view, services[name], why)
+
+
+def _server_error_problem(view: View, routed: Service, why: str) -> ProblemView:
+    """Describe a routed service's errors as those of the broken tier behind it, if there is one."""
+    subject = routed.name
+    what = f"{routed.name} answers most requests with a server error"
+    then = f"run `stackd logs {routed.name}` to see the errors, and check the route's port"
+    if (tier := find_broken_tier(view, routed)) is not None:
+        subject = tier.name
+        what = f"{tier.name} doesn't work, so {what}"
+        then = f"run `stackd why {tier.name}` to see the cause"
+    elif neighbours := find_broken_neighbours(view, routed):
+        names = ", ".join(neighbour.name for neighbour in neighbours)
+        then = f"first check what else is down in its stack: {names}; then run `stackd logs {routed.name}` to see the errors"
+    elif tiers := tiers_behind(view, routed):
+        names = ", ".join(tier.name for tier in tiers)
+        then = f"run `stackd logs {routed.stack}` to see the errors, which may come from {names}, and check the route's port"
+    return ProblemView(level="act", kind=SERVER_ERRORS, subject=subject, stack=routed.stack, what=what, why=why, next=then)
 
 
 def _latest(samples: Sequence[Sample]) -> Counts:
