@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from stackd.api.control.plans import PLAN_SECONDS
-from stackd.api.control.revisions import EvidenceView
+from stackd.api.control.revisions import EvidenceView, RemainsView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import View, WarningView
@@ -66,6 +66,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     failed_stack: str = ""
     failed_source: str = ""
     failed_seconds_ago: float = 0.0
+    remains: tuple[RemainsView, ...] = ()
 
 
 class Retried(Message, frozen=True, kw_only=True):

@@ -51,6 +51,34 @@ class PhaseView(View, frozen=True, kw_only=True):
     seconds: float
 
 
+class RemainsView(View, frozen=True, kw_only=True):
+    """The part of a stack's failed release that is still in effect.
+
+    - `revision`: the deployment that brought the release.
+    - `services`: those that still run it. `has_newer_data` is True if it has opened the data of any.
+    - `message`: names them, unless the failure's cause does, and the jobs that a rollback hasn't undone.
+    - `rollback`: the command that returns them, or "".
+    - `advice`: the settings that would have avoided the outage or the failure.
+    """
+
+    stack: str
+    revision: str
+    services: tuple[str, ...]
+    message: str
+    rollback: str
+    has_newer_data: bool
+    advice: tuple[str, ...]
+
+    def extend_hint(self, hint: str) -> str:
+        """Add the rollback and the advice to a hint that doesn't have them yet."""
+        steps = [hint]
+        if self.rollback and f"`{self.rollback}`" not in hint:
+            condition = ", if it can read the newer data" if self.has_newer_data else ""
+            steps.append(f"run `{self.rollback}` to return all services to the previous version{condition}")
+        steps += (advice for advice in self.advice if advice not in hint)
+        return "; ".join(filter(None, steps))
+
+
 class RevisionView(View, frozen=True, kw_only=True):
     """A deployment, or a commit that was not deployed (which has no `id`).
 
@@ -90,6 +118,9 @@ class RevisionView(View, frozen=True, kw_only=True):
     changed: tuple[str, ...] | None = None
     rolled_back_by: str = ""
     """The principal that has rolled it back after it had ended with `result`."""
+    may_revert: bool = False
+    """A failure may be followed by an automatic revert."""
+    remains: tuple[RemainsView, ...] = ()
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

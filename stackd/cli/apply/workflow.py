@@ -37,6 +37,7 @@ class ApplyOptions:
     suffix: str = ""
     preview: Duration = Duration(0)
     reverts: bool = False
+    keeps_failure: bool = False
     fails_fast: bool = False
     retries: bool = False
     asks: bool = True
@@ -95,7 +96,7 @@ class Deployment:
                 repeats_failure=_repeats_failure(earlier, response),
             )
             with takeover.handing_over() if takeover else nullcontext():
-                self.follow(expectation, response.revision if request.reverts else None)
+                self.follow(expectation, response.revision, reverts=request.reverts)
         return response
 
     def _plan(self, files: Sequence[StackFile]) -> PlanView:
@@ -156,6 +157,7 @@ class Deployment:
             adopt=options.adopt,
             base_version=base_version,
             reverts=options.reverts,
+            keeps_failure=options.keeps_failure,
             retries=options.retries,
             as_written=options.as_written,
             refreshes_images=options.refreshes_images,

@@ -23,7 +23,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
-from stackd.cli.wait.revert import REVERT_SECONDS
+from stackd.cli.wait.revert import REVERT_SECONDS, add_remains
 from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
 from stackd.cli.wait.waiter import Report, follow
@@ -97,6 +97,7 @@ class CommitWait:
             one.problem for one in last.verdicts if one.problem and one.result is not RolloutResult.CONVERGED
         )
         error.evidence = result.evidence
+        add_remains(error, result.remains)
         if result.stacks is None and result.state not in _UNFINISHED:  # an older manager has it only in the history
             history = self._daemon.call(HISTORY, HistoryRequest()).items
             error.evidence = next((one.evidence for one in history if one.commit == result.commit and one.evidence), ())

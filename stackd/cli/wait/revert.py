@@ -1,10 +1,11 @@
-"""Detects that a failed deployment was reverted automatically, so that the waiting command can report it."""
+"""Finds out whether a failed deployment was reverted automatically and what is left of it, for the waiting command's error."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
-from stackd.api.control.revisions import RevisionView
+from stackd.api.control.revisions import RemainsView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
@@ -19,26 +20,59 @@ IsOurs = Callable[[RevisionView], bool]
 """Selects a command's deployment in the history. The latest match counts."""
 
 
-def or_revert(daemon: Daemon, error: RolloutError, is_ours: IsOurs | None) -> RolloutError:
-    """Return RolledBack if the cluster reverts the failed deployment within REVERT_SECONDS, and otherwise `error`."""
-    if is_ours is None:
-        return error
-    return poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or error
-
-
-def _find_revert(daemon: Daemon, is_ours: IsOurs) -> RolledBack | None:
-    """Return the error to report if the deployment history shows that the caller's deployment, the latest record that matches
-    `is_ours`, has been reverted to an earlier version. Otherwise return None.
+class OwnRevision(NamedTuple):
+    """A command's deployment. `reverts` is True if the command knows that a failure reverts it, which an older manager's
+    history doesn't say.
     """
+
+    is_ours: IsOurs
+    reverts: bool = False
+
+
+class _Records(NamedTuple):
+    failed: RevisionView
+    revert: RevisionView | None
+
+
+def final_error(daemon: Daemon, error: RolloutError, deployment: OwnRevision | None) -> RolloutError:
+    """Return RolledBack if the cluster reverts the failed deployment within REVERT_SECONDS, and otherwise `error`. Either
+    says what is left of the deployment.
+    """
+    if deployment is None or (records := _find_records(daemon, deployment)) is None:
+        return error
+    if records.revert is None and (deployment.reverts or records.failed.may_revert):
+        records = poll_until(lambda: _find_revert(daemon, deployment), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records
+    if records.revert is not None:
+        error = _revert_error(records.failed, records.revert)
+    add_remains(error, records.failed.remains)
+    return error
+
+
+def add_remains(error: RolloutError, remains: Iterable[RemainsView]) -> None:
+    """Name in an error the services that still run the failed release, and the command that returns them."""
+    for part in remains:
+        error.message = "; ".join(filter(None, (error.message, part.message)))
+        error.hint = part.extend_hint(error.hint or "")
+
+
+def _find_revert(daemon: Daemon, deployment: OwnRevision) -> _Records | None:
+    records = _find_records(daemon, deployment)
+    if records is None or records.revert is None:
+        return None
+    return records
+
+
+def _find_records(daemon: Daemon, deployment: OwnRevision) -> _Records | None:
+    """Find the latest record of a deployment in the history, and that of its automatic revert."""
     revisions = daemon.call(HISTORY, HistoryRequest()).items
-    position = next((index for index, one in enumerate(revisions) if is_ours(one) and not one.back_from), None)
-    if position is None:
-        return None
-    failed = revisions[position]
-    automatic = (one for one in revisions[:position] if one.principal.startswith("system:"))
-    revert = next((one for one in automatic if one.back_from == failed.commit), None)
-    if revert is None:
-        return None
+    for position, failed in enumerate(revisions):
+        if deployment.is_ours(failed) and not failed.back_from:
+            automatic = (later for later in revisions[:position] if later.principal.startswith("system:"))
+            return _Records(failed, next((later for later in automatic if later.back_from == failed.commit), None))
+    return None
+
+
+def _revert_error(failed: RevisionView, revert: RevisionView) -> RolledBack:
     stacks = revert.changed or ()
     summary = "reverted to the previous version"
     if failed.source and stacks:

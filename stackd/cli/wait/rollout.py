@@ -13,7 +13,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.causes import describe_exit
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import command_result, result_error, verdicts, will_end
-from stackd.cli.wait.revert import IsOurs, or_revert
+from stackd.cli.wait.revert import OwnRevision, final_error
 from stackd.cli.wait.verdict import (
     FAILURES,
     RolloutExpectation,
@@ -33,18 +33,18 @@ def wait_for(
     display: ProgressDisplay,
     expectation: RolloutExpectation,
     timeout: Duration,
-    may_revert: IsOurs | None = None,
+    deployment: OwnRevision | None = None,
 ) -> None:
-    """Wait until the expected services converge. `may_revert` selects the deployment, if a failure reverts it.
+    """Wait until the expected services converge. `deployment` is the one that has changed them, if any.
 
     Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
     connection to the daemon is lost.
     """
-    follow(display, rollout_reports(client, expectation, timeout, may_revert), FOLLOW_UP_HINT)
+    follow(display, rollout_reports(client, expectation, timeout, deployment), FOLLOW_UP_HINT)
 
 
 def rollout_reports(
-    client: Daemon, expectation: RolloutExpectation, timeout: Duration, may_revert: IsOurs | None
+    client: Daemon, expectation: RolloutExpectation, timeout: Duration, deployment: OwnRevision | None
 ) -> Generator[Report]:
     """Yield a report whenever one of the expected services changes, until they have a result."""
     request = ListRequest(names=(*expectation.services, *expectation.gone), revisions=expectation.revisions)
@@ -66,7 +66,7 @@ def rollout_reports(
         error.problems = tuple(one.problem for one in unfinished if one.problem)
         raise
     if result is not RolloutResult.CONVERGED:
-        raise or_revert(client, _error_of(client, expectation, result, evaluated), may_revert)
+        raise final_error(client, _error_of(client, expectation, result, evaluated), deployment)
 
 
 def _error_of(

@@ -18,6 +18,7 @@ from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.results import STORED_RESULTS, result_error
+from stackd.cli.wait.revert import OwnRevision, add_remains
 from stackd.cli.wait.rollout import rollout_reports
 from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, refusals_of, rollouts_of
@@ -53,11 +54,15 @@ def _reports(
         for name in awaiting:
             status = daemon.call(SYNC, SyncRequest(source=name, only_news=True))
     expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
-    reverting = {(one.name, one.seen) for one in selected_sources(status, source) if one.reverts}
-    may_revert = (lambda one: (one.source, one.commit) in reverting) if reverting else None
+    selected = selected_sources(status, source)
+    commits = {(chosen.name, chosen.seen) for chosen in selected}
+    deployment = OwnRevision(
+        lambda revision: (revision.source, revision.commit) in commits and revision.result in ("failed", "rolled_back"),
+        reverts=any(chosen.reverts for chosen in selected),
+    )
     began_at = invocation.now()
     try:
-        yield from rollout_reports(daemon, expectation, timeout, may_revert)
+        yield from rollout_reports(daemon, expectation, timeout, deployment)
     except Superseded:
         if not _has_passed_gate(selected_sources(status, source), daemon.call(STATUS, Empty())):
             raise
@@ -150,6 +155,7 @@ def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
     hint = f"run `stackd history {result.failed_stack or commit}` for details"
     error = result_error(ending, f"source {source.name}: {commit}: {result.message}", hint)
     error.evidence = result.evidence
+    add_remains(error, result.remains)
     raise error
 
 

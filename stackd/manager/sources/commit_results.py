@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.api.control.commits import COMMIT_RESULT, RETRY_COMMIT, CommitResultRequest, CommitResultView, CommitState, Retried
+from stackd.api.control.revisions import RemainsView
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
@@ -36,6 +37,7 @@ from stackd.manager.views.commits import (
     source_chain,
 )
 from stackd.manager.views.rejected_values import rejected_value_warnings
+from stackd.manager.views.remains import remains_of
 from stackd.manager.views.results import changed_stacks
 
 SEARCHES_KEPT = 100
@@ -71,7 +73,7 @@ class CommitHandlers:
         result = await self._find(source, request, asked)
         visible = [stack for stack in result.stacks or () if caller.limit is None or caller.limit.covers(stack)]
         warnings = rejected_value_warnings(self._writer.view, visible, result.included_in or result.commit)
-        result = replace(result, warnings=tuple(warnings))
+        result = replace(result, warnings=tuple(warnings), remains=_remains(self._writer.view, result, caller))
         if caller.limit is None:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
@@ -210,3 +212,12 @@ def _expand(prefix: str, commits: set[str]) -> str:
     if len(found) > 1:
         raise NotFound("source.commit.unknown", f'several commits start with "{prefix}"', hint="use the full commit ID")
     return found[0] if found else ""
+
+
+def _remains(view: View, result: CommitResultView, caller: Caller) -> tuple[RemainsView, ...]:
+    """Return what is left of a failed commit in the stacks that the caller may see."""
+    if result.state not in (CommitState.FAILED, CommitState.ROLLED_BACK):
+        return ()
+    stacks = sorted({*(result.stacks or ()), result.failed_stack})
+    found = (remains_of(view, stack) for stack in stacks if caller.limit is None or caller.limit.covers(stack))
+    return tuple(filter(None, found))

@@ -26,6 +26,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release, rollback_cause
 from stackd.manager.views.ports import UNSERVED_PORT
 from stackd.manager.views.problems import COMMIT_DIGITS
+from stackd.manager.views.remains import remains_of, with_remains
 from stackd.manager.views.service_health import failure_cause
 from stackd.manager.views.traffic import SERVER_ERRORS
 
@@ -144,34 +145,29 @@ def _describe(view: View, release: Release, main: ProblemView) -> ProblemView:
         what = f"release {release.number} of {release.stack} ({release.label[:COMMIT_DIGITS]}) failed and was rolled back"
         main = replace(main, what=what, why=release.cause.message)
     effects = [main.effect, _describe_versions(view, release)]
+    together: set[str] = set()
     if main.kind == "held" and (source := view.sources.get(main.source)) is not None and source.hold is not None:
         # The problem of a held source stands for all stacks of its commit.
         together = {hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit} - {release.stack}
         if together:
             effects.append(f"rolled back with it: {', '.join(sorted(together))}")
         effects.append(f"source {source.name} is {NEW_COMMIT.state}")
-    return replace(main, effect="; ".join(filter(None, effects)))
+    main = replace(main, effect="; ".join(filter(None, effects)))
+    for stack in sorted({release.stack, *together}):
+        if (remains := remains_of(view, stack)) is not None:
+            main = with_remains(main, remains)
+    return main
 
 
 def _describe_versions(view: View, failed: Release) -> str:
-    """Say which release a stack has now, or which services are on which version if some have not taken the failed one."""
+    """Say which release a stack has now, or which services have not taken the failed one, or have left it."""
     current = current_release(view, failed.stack)
     if current is None:
         return f"{failed.stack} was removed"
     if current.restores and current != failed:
         return f"{failed.stack} is back on release {current.restores} ({current.label[:COMMIT_DIGITS]})"
-    previous = []
-    updated = []
-    for service in view.services_of_stack(failed.stack):
-        if service.iteration or service.removing:
-            continue
-        if service.next is not None or rollback_cause(view, service):
-            previous.append(service.name)
-        elif service.revision == failed.revision:
-            updated.append(service.name)
+    services = (service for service in view.services_of_stack(failed.stack) if not (service.iteration or service.removing))
+    previous = [service.name for service in services if service.next is not None or rollback_cause(view, service)]
     if not previous:
         return ""
-    text = f"on the previous version: {', '.join(previous)}"
-    if updated:
-        text += f"; on the new one: {', '.join(updated)}"
-    return text
+    return f"on the previous version: {', '.join(previous)}"

@@ -6,15 +6,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from stackd.api.control.revisions import EvidenceView, PhaseView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import EvidenceView, PhaseView, RemainsView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
+from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Revision
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.remains import remains_of
 from stackd.manager.views.restores import snapshots_before
 from stackd.manager.views.results import deployment_result, rolled_back_by
 
@@ -113,7 +115,16 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         changed=revision.changed,
         phases=tuple(PhaseView(name=name, seconds=round(ns / SECOND, 1)) for name, ns in revision.phases),
         evidence=tuple(evidence_view(view, one) for one in result.evidence),
+        may_revert=revision.may_revert,
+        remains=_remains(view, revision),
     )
+
+
+def _remains(view: View, revision: Revision) -> tuple[RemainsView, ...]:
+    if revision.state not in FAILURES:
+        return ()
+    found = (remains_of(view, stack) for stack in revision.changed or ())
+    return tuple(remains for remains in found if remains is not None and remains.revision == revision.id)
 
 
 def evidence_view(view: View, one: FailureEvidence) -> EvidenceView:

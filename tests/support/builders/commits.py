@@ -91,7 +91,10 @@ def _service(image: str, *, privileged: bool) -> ServiceSpec:
 
 
 class FaultyNode(LiveManager):
-    """A live manager on whose node tasks with an image in `broken`, at first only `bad`, fail as soon as they start."""
+    """A live manager on whose node tasks with an image in `broken`, at first only `bad`, fail as soon as they start.
+
+    Those of the images `migration:TAG` complete.
+    """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -101,6 +104,10 @@ class FaultyNode(LiveManager):
         task = self.view.tasks.get(task_id)
         status = self.view.statuses.get(task_id)
         spec = self.view.specs.get(task.spec) if task is not None else None
+        if status and spec and spec.spec.container.image.startswith("migration:") and status.state is TaskState.RUNNING:
+            completed = msgspec.structs.replace(status, state=TaskState.COMPLETE, exit_code=0)
+            self._group.create_task(self._report(ReportTasks(node_id=NODE, statuses=(completed,))))
+            return None
         if (
             status is None
             or spec is None

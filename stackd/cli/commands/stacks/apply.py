@@ -43,6 +43,7 @@ from stackd.cli.render.problems import problem_lines, sentence
 from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.stack_selection import StackSelection
 from stackd.cli.wait.progress import create_display
+from stackd.cli.wait.revert import OwnRevision
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
 from stackd.cli.wait.verdict import RolloutExpectation
@@ -69,8 +70,7 @@ from stackd.cli.wait.verdict import RolloutExpectation
 @click.option(
     "--on-failure",
     type=click.Choice(("keep", "revert")),
-    default="keep",
-    help="Keep a failed deployment (default), or revert each stack to its last successfully deployed version.",
+    help="Keep a failed deployment, or revert each stack to its last working version. By default, the files decide.",
 )
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")
@@ -88,7 +88,7 @@ def apply(
     adopt: bool,
     build: bool,
     in_place: bool,
-    on_failure: str,
+    on_failure: str | None,
     fail_fast: bool,
     retry: bool,
     preview: Duration,
@@ -126,6 +126,7 @@ def apply(
         suffix=selection.suffix,
         preview=preview,
         reverts=on_failure == "revert",
+        keeps_failure=on_failure == "keep",
         fails_fast=fail_fast,
         retries=retry,
         asks=not yes,
@@ -200,11 +201,11 @@ class _Terminal:
 
 
 def _follow(
-    invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation, reverting: str | None
+    invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation, revision: str, *, reverts: bool
 ) -> None:
-    may_revert = None if reverting is None else (lambda one: one.id == reverting)
+    deployment = OwnRevision(lambda record: record.id == revision, reverts)
     try:
-        wait_for(daemon, create_display(invocation), expectation, timeout, may_revert)
+        wait_for(daemon, create_display(invocation), expectation, timeout, deployment)
     except RolloutFailed as error:
         if expectation.repeats_failure:
             error.mark_as_old("from an earlier deployment", "the command with `--retry`")

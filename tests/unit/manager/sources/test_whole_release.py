@@ -1,0 +1,243 @@
+"""With `defaults: "1.3"`, a failed release returns as a whole, except for the services whose data it has opened."""
+
+import asyncio
+import json
+
+import pytest
+
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.task_state import TaskState
+
+LINE = {"defaults": "1.3"}
+DATA = {"volumes": ["data:/srv"]}
+PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}
+JOB = {"deploy": {"mode": "replicated-job", "restart_policy": {"condition": "none"}}}
+MIGRATED = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+
+
+def stack(top=LINE, **services):
+    """Return a stack file. A service is its image, or a pair of that and further keys."""
+    pairs = {name: (given, {}) if isinstance(given, str) else given for name, given in services.items()}
+    documents = {name: {"image": image, **keys} for name, (image, keys) in pairs.items()}
+    return json.dumps({"x-stackd": top, "services": documents, "volumes": {"data": {}}})
+
+
+def images(team, name="shop"):
+    """Return the image of each service's newest task that should run."""
+    view = team.manager.view
+    found = {}
+    for service in view.services_of_stack(name):
+        tasks = sorted(filter(is_live, view.tasks_of_service(service.id)), key=lambda task: task.version)
+        if tasks and not service.iteration:
+            found[service.name.removeprefix(f"{name}_")] = view.specs[tasks[-1].spec].spec.container.image
+    return found
+
+
+async def release(team, text, code, how="commit"):
+    commit = await team.commit(shop=text)
+    output = await (team.wait(commit, code) if how == "commit" else team.run("sync main --wait", code))
+    await asyncio.sleep(60)
+    return output.partition("error")[2]
+
+
+@pytest.mark.parametrize("how", ["commit", "sync"])
+@pytest.mark.parametrize(("settings", "top"), [("", LINE), ('defaults: "1.3"', {})], ids=["stack file", "settings"])
+def test_failed_release_returns_as_a_whole(tell, settings, top, how):
+    async def story(team):
+        await team.push(shop=stack(top, web="app:1", worker="app:1", mailer="app:1"))
+        error = await release(team, stack(top, web="bad", worker="app:2", cache="app:2"), 6, how)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "mailer": "app:1"}
+        assert "still on" not in error
+        assert "stackd rollback shop" not in error + await team.run("status")
+        await release(team, stack(top, web="app:3", worker="app:3"), 0)
+        assert images(team) == {"web": "app:3", "worker": "app:3"}
+
+    tell(story, settings)
+
+
+@pytest.mark.parametrize("how", ["commit", "sync"])
+@pytest.mark.parametrize(
+    ("settings", "top"),
+    [("", {"defaults": "1.2"}), ("on_failure: keep", LINE), ("", LINE | {"on_failure": "keep"})],
+    ids=["1.2", "settings", "stack file"],
+)
+def test_service_that_is_left_behind_is_named_with_the_command_that_returns_it(tell, settings, top, how):
+    async def story(team):
+        await team.push(shop=stack(top, web="app:1", worker="app:1"))
+        error = await release(team, stack(top, web="bad", worker="app:2"), 6, how)
+        assert images(team) == {"web": "app:1", "worker": "app:2"}
+        for text in (error, await team.run("status")):
+            assert "still on release 3: shop_worker" in text
+            assert "`stackd rollback shop`" in text
+        await team.run("rollback shop --yes", 0)
+        assert images(team) == {"web": "app:1", "worker": "app:1"}
+        assert "still on" not in await team.run("status")
+
+    tell(story, settings)
+
+
+def test_service_whose_data_was_opened_stays_until_a_user_rolls_back(tell):
+    async def story(team):
+        await team.push(shop=stack(web="app:1", worker="app:1", db=("db:1", DATA)))
+        error = await release(team, stack(web="bad", worker="app:2", db=("db:2", DATA)), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:2"}
+        for text in (error, await team.run("status")):
+            assert "which has opened their data: shop_db" in text
+            assert "`stackd rollback shop`" in text
+
+        await release(team, stack(web="app:1", worker="bad", db=("db:2", DATA)), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:2"}
+        await team.run("rollback shop --yes", 0)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:1"}
+
+    tell(story)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [{"volumes": ["data:/var/log/nginx"]}, DATA | {"x-stackd": {"volumes": {"shared": ["/srv"]}}}],
+    ids=["logs", "shared"],
+)
+def test_mount_that_two_versions_can_share_prevents_no_return(tell, keys):
+    async def story(team):
+        await team.push(shop=stack(web="app:1", worker=("app:1", keys)))
+        await release(team, stack(web="bad", worker=("app:2", keys)), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1"}
+
+    tell(story)
+
+
+@pytest.mark.parametrize("keys", [DATA, PAUSES], ids=["data", "pause"])
+def test_nothing_is_reverted_if_the_failed_service_stays(tell, keys):
+    async def story(team):
+        await team.push(shop=stack(web=("app:1", keys), worker="app:1"))
+        error = await release(team, stack(web=("bad", keys), worker="app:2"), 5)
+        assert images(team) == {"web": "bad", "worker": "app:2"}
+        assert all(word in error for word in ("shop_web", "shop_worker", "`stackd rollback shop`"))
+        assert "defaults" not in error
+
+    tell(story)
+
+
+def test_explicit_revert_also_returns_a_service_with_data(tell):
+    async def story(team):
+        await team.push(shop=stack(web=("app:1", DATA), worker="app:1"))
+        await release(team, stack(web=("bad", DATA), worker="app:2"), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1"}
+
+    tell(story, "on_failure: revert")
+
+
+def test_service_with_data_returns_if_its_turn_never_came(tell):
+    async def story(team):
+        web = DATA | MIGRATED
+        await team.push(shop=stack(migrate=("migration:1", JOB), web=("app:1", web), worker="app:1"))
+        error = await release(team, stack(migrate=("bad", JOB), web=("app:2", web), worker="app:2"), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1"}
+        assert "still on" not in error
+        assert "has completed" not in error
+        assert (await team.read("status shop"))["stacks"][0]["health"] == "healthy"
+
+    tell(story)
+
+
+def test_data_that_an_earlier_failed_release_has_opened_gets_no_old_code(tell):
+    async def story(team):
+        waits = {"depends_on": {"worker": {"condition": "service_healthy"}}}
+        await team.push(shop=stack(worker="app:1", db=("db:1", DATA | waits)))
+        await release(team, stack(worker="app:1", db=("bad", DATA | waits)), 5)
+        team.manager.broken.add("app:3")
+        await release(team, stack(worker="app:3", db=("db:3", DATA | waits)), None)
+        assert images(team)["db"] != "db:1"
+
+    tell(story)
+
+
+def test_renamed_service_is_not_restored_on_the_data_of_its_successor(tell):
+    async def story(team):
+        await team.push(shop=stack(web="app:1", db=("db:1", DATA)))
+        healthy = {"depends_on": {"postgres": {"condition": "service_healthy"}}}
+        await release(team, stack(web=("bad", healthy), postgres=("db:2", DATA)), 6)
+        assert images(team) == {"web": "app:1", "postgres": "db:2"}
+
+    tell(story)
+
+
+@pytest.mark.parametrize("database", ["db:1", "db:2"])
+def test_completed_migration_is_named_and_no_version_of_it_runs_again(tell, database):
+    async def story(team):
+        def files(version, web, db):
+            return stack(
+                migrate=(version.replace("app", "migration"), JOB),
+                web=(web, MIGRATED),
+                worker=(version, MIGRATED),
+                db=(db, DATA),
+            )
+
+        await team.push(shop=files("app:1", "app:1", "db:1"))
+        error = await release(team, files("app:2", "bad", database), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "db": database}
+        assert "shop_migrate has completed, and is not undone" in error
+        view = team.manager.view
+        runs = view.tasks_of_service(view.service_named("shop_migrate").id)
+        last = max(runs, key=lambda task: task.version)
+        assert view.specs[last.spec].spec.container.image == "migration:2"
+        assert view.status_of(last.id).state is TaskState.COMPLETE
+
+    tell(story)
+
+
+@pytest.mark.parametrize(("blog", "image"), [(LINE, "app:1"), ({"defaults": "1.2"}, "app:2")], ids=["1.3", "1.2"])
+def test_other_stack_of_the_commit_returns_only_if_it_has_the_line(tell, blog, image):
+    async def story(team):
+        await team.push(shop=stack(web="app:1"), blog=stack(blog, web="app:1"))
+        await team.push(shop=stack(web="bad"), blog=stack(blog, web="app:2"), wiki=stack(web="app:2"))
+        assert [images(team, name)["web"] for name in ("shop", "blog", "wiki")] == ["app:1", image, "app:2"]
+        await team.push(shop=stack(web="app:3"))
+        assert [images(team, name)["web"] for name in ("shop", "blog")] == ["app:3", "app:2"]
+
+    tell(story)
+
+
+def test_failure_of_a_new_stack_or_of_one_without_the_line_reverts_nothing(tell):
+    async def story(team):
+        await team.push(shop=stack(web="app:1"))
+        await team.push(shop=stack(web="app:2"), blog=stack({}, web="bad"), wiki=stack(web="bad"))
+        assert [images(team, name)["web"] for name in ("shop", "blog", "wiki")] == ["app:2", "bad", "bad"]
+
+    tell(story)
+
+
+@pytest.mark.parametrize(("option", "worker"), [("", "app:1"), ("--on-failure keep", "app:2")])
+def test_apply_follows_the_line_unless_its_option_says_otherwise(tell, tmp_path, option, worker):
+    async def story(team):
+        file = tmp_path / "wiki.yaml"
+        file.write_text(stack(web="app:1", worker="app:1", db=("db:1", DATA)))
+        await team.run(f"apply -f {file}", 0)
+        file.write_text(stack(web="bad", worker="app:2", db=("db:2", DATA)))
+        error = (await team.run(f"apply -f {file} {option}", 6)).partition("error")[2]
+        await asyncio.sleep(60)
+        assert images(team, "wiki") == {"web": "app:1", "worker": worker, "db": "db:2"}
+        for text in (error, await team.run("status")):
+            assert "their data: wiki_db" in text
+            assert ("wiki_worker" in text) == (worker == "app:2")
+            assert "`stackd rollback wiki`" in text
+        await team.run("rollback wiki --yes", 0)
+        assert images(team, "wiki") == {"web": "app:1", "worker": "app:1", "db": "db:1"}
+        assert "wiki_db" not in await team.run("status")
+
+    tell(story)
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_advised"), [({}, True), (DATA, False), ({"deploy": {"update_config": {"order": "start-first"}}}, False)]
+)
+def test_line_is_advised_only_for_an_outage_that_it_would_have_ended(tell, keys, is_advised):
+    async def story(team):
+        await team.push(shop=stack({}, web=("app:1", keys)))
+        error = await release(team, stack({}, web=("bad", keys)), 5)
+        for text in (error, await team.run("status")):
+            assert ('defaults: "1.3"' in text) == is_advised
+            assert text.count("`stackd rollback shop`") == 1
+
+    tell(story)
