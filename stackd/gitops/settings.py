@@ -89,7 +89,8 @@ class SourceSettings:
     token: str = ""
     positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
-    keeps_failures: bool = False
+    keeps_failures: bool = field(default=False, repr=False)
+    """Left out of the text that stored digests of commits hash. It matters only through the stacks, which they hash too."""
     forge_api: str = ""
     include: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()

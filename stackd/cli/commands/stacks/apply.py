@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 
 import click
+from click.core import ParameterSource
 
 from stackd.api.control.service import STATUS, ApplyResponse
 from stackd.api.control.urls import UrlView
@@ -70,7 +71,8 @@ from stackd.cli.wait.verdict import RolloutExpectation
 @click.option(
     "--on-failure",
     type=click.Choice(("keep", "revert")),
-    help="Keep a failed deployment, or revert each stack to its last working version. By default, the files decide.",
+    default="keep",
+    help="Keep a failed deployment, or revert each stack to its last working version. If omitted, the files decide.",
 )
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")
@@ -88,7 +90,7 @@ def apply(
     adopt: bool,
     build: bool,
     in_place: bool,
-    on_failure: str | None,
+    on_failure: str,
     fail_fast: bool,
     retry: bool,
     preview: Duration,
@@ -117,6 +119,7 @@ def apply(
         shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
         click.get_current_context().invoke(plan_command, **asdict(selection), **shared)
         return
+    is_chosen = click.get_current_context().get_parameter_source("on_failure") is ParameterSource.COMMANDLINE
     job = ci_job(invocation.environment)
     options = ApplyOptions(
         adopt=adopt,
@@ -126,7 +129,7 @@ def apply(
         suffix=selection.suffix,
         preview=preview,
         reverts=on_failure == "revert",
-        keeps_failure=on_failure == "keep",
+        keeps_failure=is_chosen and on_failure == "keep",
         fails_fast=fail_fast,
         retries=retry,
         asks=not yes,
