@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Sequence
 from enum import Enum
+from functools import cache, partial
 
 from msgspec.structs import replace
 
@@ -34,7 +35,8 @@ from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.shared_mounts import without_shareable_mounts
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
+from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
+from stackd.spec.tiers import is_known_store, is_known_worker, services_behind
 
 SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 """The keys that the line fills in at the top of `.stackd.yaml`."""
@@ -53,18 +55,21 @@ def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackD
     meant = with_compose_meaning(document) if as_compose else document
     meant = with_inherited_volumes(meant, PathProblems(Problems(), SourceMap()))  # `resolve` reports the problems
     services = dict(document.services)
+    behind_routes = cache(partial(_services_behind_routes, meant))
     for name in chosen:
         line = services[name].extension.defaults or around.defaults
         if includes_defaults(line, "1.3"):
             services[name] = _with_extension(services[name], on_failure=_on_failure(services[name], around).value)
-        services[name] = _filled(services[name], meant, line, as_compose=as_compose)
+        is_tier = includes_defaults(line, "1.3") and name in behind_routes() and _may_be_application(meant.services[name])
+        services[name] = _filled(services[name], meant, line, as_compose=as_compose, is_tier=is_tier)
     return replace(document, services=services)
 
 
-def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_compose: bool) -> ServiceDocument:
+def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_compose: bool, is_tier: bool) -> ServiceDocument:
     """Fill in one service as it was written. In `stack`, it also has the mounts and the mode that other services give it.
 
     `line` is the service's value of `defaults`. A rule that came after "1.2" asks `includes_defaults(line, "1.3")`.
+    `is_tier` lets it start first without a route of its own.
     """
     meant = stack.services[service.name]
     written = _written_mounts(meant)
@@ -86,12 +91,16 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
         service = _with_extension(service, max_crashes=MAX_CRASHES)
     if (written or as_compose) and _may_be_standby(meant):
         service = _with_correction(service, "wait_for_ports", True)
+    service = _as_inner_tier(service, line)
     service = _as_member(service, stack, written)
     if includes_defaults(line, "1.3"):
         meant = without_shareable_mounts(replace(meant, extension=service.extension))
     if _written_mounts(meant) or service.extension.fence:
         return service
-    deploy, keys = _safe_updates(service.deploy, starts_first=_has_route(meant) and _can_run_twice(meant, stack))
+    starts_first = (is_tier or _has_route(meant)) and _can_run_twice(meant, stack)
+    deploy, keys = _safe_updates(service.deploy, starts_first=starts_first)
+    if is_tier and UnlessData.UPDATE_ORDER in keys:  # only its node can tell whether it listens
+        service = _with_extension(service, unless_silent=tuple(key for key in keys if key in ORDER_KEYS))
     if as_compose:  # its image may have a VOLUME, which is then kept
         service = replace(service, extension=replace(service.extension, unless_data=(*service.extension.unless_data, *keys)))
     return replace(service, deploy=deploy, healthcheck=service.healthcheck and _with_early_checks(service.healthcheck))
@@ -137,6 +146,26 @@ def _with_correction(service: ServiceDocument, name: str, value: str | bool) -> 
     written = value.value if isinstance(value, Enum) else value
     extension = replace(service.extension, corrections=(*service.extension.corrections, name), **{name: written})
     return replace(service, extension=extension)
+
+
+def _as_inner_tier(service: ServiceDocument, line: str) -> ServiceDocument:
+    """Let the clients of a service without a route wait until it listens. From "1.3" on, it also owes its exposed ports."""
+    if service.extension.routes or service.ports:
+        return service
+    service = _with_correction(service, "hold_connections", True)
+    if service.expose and includes_defaults(line, "1.3"):
+        service = _with_extension(service, wait_for_ports=True)
+    return service
+
+
+def _services_behind_routes(stack: StackDocument) -> set[str]:
+    """Return the services without a route that a routed one depends on."""
+    routed = {name for name, service in stack.services.items() if _has_route(service)}
+    return services_behind(routed, stack) - routed
+
+
+def _may_be_application(service: ServiceDocument) -> bool:
+    return not is_known_store(service) and not is_known_worker(service)
 
 
 def _may_be_standby(service: ServiceDocument) -> bool:

@@ -268,6 +268,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     wait_for_ports: bool | None = None
     hold_connections: bool | None = None
     on_failure: str = ""
+    unless_silent: tuple[str, ...] = ()
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -34,6 +34,7 @@ _FLATTENED: dict[str, dict[str, Any]] = {
         "members": "",
         "max_crashes": None,
         "unless_data": (),
+        "unless_silent": (),
         "wait_for_ports": None,
     },
     "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "logs_and_caches": "", "shared": None},

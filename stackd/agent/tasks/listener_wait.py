@@ -10,7 +10,7 @@ from stackd.agent.executor.network.listeners import LISTEN_SECONDS
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.base.time import SECOND
-from stackd.engine.state.listening import SECONDARY_WAIT, AwaitedPorts, is_loopback, reachable_ports
+from stackd.engine.state.listening import SECONDARY_WAIT, SILENCE_WAIT, AwaitedPorts, is_loopback, reachable_ports
 from stackd.engine.state.status import ListeningSocket
 
 RESTART_SECONDS = 60.0
@@ -50,6 +50,9 @@ class ListenerWait:
                 readable_at = self._now()
             elif self._now() - readable_at >= LISTEN_SECONDS:
                 break  # they are unknown, and not merely gone with a program whose exit is about to be noticed
+            if awaited.is_inner and awaited.is_alone and not is_healthy and not self.is_partial:
+                self.is_partial = True  # it may look for itself and its peers first, and managers decide whether clients wait
+                break
             if sockets is not None and waited >= LISTEN_SECONDS:
                 self._observer.report_missing_ports(handle.pid, sockets, tuple(sorted(missing)))
                 is_useful = reachable_ports(sockets) or any(port.protocol != "tcp" for port in self._task.spec.ports)
@@ -60,13 +63,19 @@ class ListenerWait:
         return True
 
     def _still_awaited(self, awaited: AwaitedPorts, sockets: Sequence[ListeningSocket], *, is_healthy: bool) -> set[int]:
-        """Return the missing ports, or none once the task has been reachable without them for SECONDARY_WAIT."""
+        """Return the missing ports, or none once the task has been reachable without them for SECONDARY_WAIT. An inner tier
+        that owes no port may also stay silent for SILENCE_WAIT.
+        """
         wanted = {*awaited.ports, *awaited.guessed}
         self._opened.update(socket for socket in sockets if socket.port in wanted and not is_loopback(socket))
         seen = (*sockets, *self._opened)
         missing = awaited.find_missing(seen, is_healthy=is_healthy)
         if self._unreachable_at is None or awaited.is_unreachable(seen, missing):
             self._unreachable_at = self._now()
+        elif awaited.is_silent(seen):
+            self._unreachable_at = self._now()
+            if self._now() - self._started_at >= SILENCE_WAIT / SECOND:
+                return set()
         elif self._now() - self._unreachable_at >= SECONDARY_WAIT / SECOND:
             return set()
         return missing

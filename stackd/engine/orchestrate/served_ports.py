@@ -1,4 +1,4 @@
-"""Passes on from task to task which routes and published ports a replica serves, and finds their targets (design/065).
+"""Passes on from task to task which routes and ports a replica serves, and finds their targets (design/065).
 
 A task stores names and not numbers, because a release may move a route to another port, and so may a change that replaces
 no task.
@@ -14,12 +14,14 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId, SpecDigest
 from stackd.base.time import Duration
-from stackd.engine.slots.readiness import is_proven, loading_time
+from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.readiness import is_proven, loading_time, was_stable
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_running
-from stackd.engine.slots.start_ports import is_same_program, served_at_start, served_last, stored_names
+from stackd.engine.slots.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.inner_ports import is_inner_tier, numbered_ports
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.port_targets import lends_network, port_targets, routed_targets
@@ -42,7 +44,7 @@ def inherit_served_ports(draft: Draft) -> None:
     @cache
     def exposed_service(id: ServiceId) -> Service | None:
         service = draft.services.get(id)
-        if service is None or service.iteration or not port_targets(draft, service):
+        if service is None or not can_be_awaited(draft, service):
             return None
         return service
 
@@ -90,7 +92,8 @@ def _inherit(view: View, service: Service, spec: SpecDigest, before: Task | None
     served = served_last(view, version, status)
     owed = served_at_start(view, version, status)
     has_served = bool(status.running_at and served)
-    if not has_served and not is_running(view, before):  # a failed release doesn't excuse the next
+    is_silent_tier = is_inner_tier(view, version) and was_stable(view, service, before)
+    if not has_served and not is_running(view, before) and not is_silent_tier:  # a failed release doesn't excuse the next
         return _Inheritance(before.must_serve, before.may_serve)
     if is_restart:
         return _Inheritance(owed)
@@ -106,6 +109,8 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
     version = _version_of(service, task)
     if service.settings.ignores_ports or version.settings.ignores_ports:
         return None
+    if is_inner_tier(view, version):
+        return _awaited_inner_ports(view, service, version, task)
     targets = port_targets(view, version, with_routes=bool(task.attachments))
     ports = {port for name in task.must_serve for port in targets.get(name, ())}
     guessed = {port for name in task.may_serve for port in targets.get(name, ())} - ports
@@ -115,12 +120,35 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
     return AwaitedPorts(
         ports=tuple(sorted(ports)),
         moved=tuple(sorted(port for port in ports if str(port) not in task.must_serve)),
-        is_restart=not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task),
+        is_restart=_is_restart(view, service, task),
         is_alone=bool(view.status_of(task.id).missing_ports) and not view.ledger.running.count(service.id),
         loading_ns=loading_time(view, service, task) if routers_of(view, service) else Duration(0),
         secondary=tuple(sorted(secondary)),
         guessed=tuple(sorted(guessed)),
     )
+
+
+def _awaited_inner_ports(view: View, service: Service, version: Service, task: Task) -> AwaitedPorts | None:
+    """Return the wait of an inner tier's task. Only `wait_for_ports` makes it owe a port, and only one that it exposes."""
+    served = numbered_ports(task.must_serve)
+    if not served:
+        return None
+    owed = set[int]()
+    if version.settings.wait_for_ports:
+        owed = served.intersection(version.settings.exposed_ports)
+    return AwaitedPorts(
+        ports=tuple(sorted(owed)),
+        is_restart=_is_restart(view, service, task),
+        is_alone=not view.ledger.running.count(service.id),
+        loading_ns=loading_time(view, service, task),
+        secondary=tuple(sorted(owed)) if len(owed) > 1 else (),
+        guessed=tuple(sorted((served | numbered_ports(task.may_serve)) - owed)),
+        is_inner=True,
+    )
+
+
+def _is_restart(view: View, service: Service, task: Task) -> bool:
+    return not task.replaces and current_rollout(view, service) is None and is_proven(view, service, task)
 
 
 def is_unreachable(view: View, service: Service, task: Task) -> bool:
@@ -131,13 +159,15 @@ def is_unreachable(view: View, service: Service, task: Task) -> bool:
     return awaited.for_image(status.image_port).is_unreachable(status.listeners or (), set(status.missing_ports))
 
 
-def may_await_secondary_port(view: View, service: Service, task: Task) -> bool:
-    """Return True if a port that a task can do without may be delaying its start, or may have done so."""
+def guessed_delay(view: View, service: Service, task: Task) -> Duration:
+    """Return the time for which ports that a task can do without may be delaying its start, or may have done so."""
     status = view.status_of(task.id)
     if not status.started_at or status.failed_check or is_unreachable(view, service, task):
-        return False
+        return Duration(0)
     awaited = awaited_ports(view, service, task)
-    return awaited is not None and bool(awaited.secondary or awaited.guessed)
+    if awaited is None or (awaited.is_inner and is_checked(view, task)):
+        return Duration(0)
+    return awaited.longest_guess
 
 
 def _version_of(service: Service, task: Task) -> Service:

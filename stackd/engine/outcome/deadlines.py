@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
-from stackd.engine.orchestrate.served_ports import is_unreachable, may_await_secondary_port
+from stackd.engine.orchestrate.served_ports import guessed_delay, is_unreachable
 from stackd.engine.outcome.absent_data import awaits_data_nodes, services_whose_data_returns
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
@@ -27,7 +27,6 @@ from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.listening import SECONDARY_WAIT
 from stackd.engine.state.model import Node, Service
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
@@ -140,8 +139,8 @@ def _deadline_after(view: View, service: Service, progress_at: Instant) -> Insta
         elif status.state is TaskState.SHUTDOWN and (status.started_at or status.running_at):
             start = max(start, min(granted, status.at))
     new_tasks = (task for slot in slots for task in slot.live if task.spec == service.spec)
-    if any(may_await_secondary_port(view, service, task) for task in new_tasks):
-        start = after(start, SECONDARY_WAIT)  # a guess must not fail a release
+    delays = (guessed_delay(view, service, task) for task in new_tasks)
+    start = after(start, max(delays, default=Duration(0)))  # a guess must not fail a release
     due = after(start, allowed)
     for slot in slots if active_rollout(view, service) is not None else ():
         for task in slot.live:

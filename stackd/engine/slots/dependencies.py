@@ -12,9 +12,10 @@ from typing import assert_never
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
-from stackd.engine.slots.readiness import healthy_at
+from stackd.engine.slots.readiness import healthy_at, is_loading
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.inner_ports import is_inner_tier
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_counts import running_of
 from stackd.engine.state.task_state import TaskState
@@ -121,14 +122,16 @@ def desired_task_count(view: View, service: Service) -> int:
 
 def _has_run(view: View, service: Service) -> bool:
     """Return True if a service without a running task satisfies `service_started`: it has finished its work, or has Compose's
-    life cycle and its program was started. While many tasks have yet to start, each of their reports causes this check, so it
-    reads only the first slot.
+    life cycle and its program was started. So does an inner tier that is loading, which may listen only once its dependents
+    run. While many tasks have yet to start, each of their reports causes this check, so it reads only the first slot.
     """
     is_starting = view.ledger.underway.count(service.id) > _FEW_TASKS
     for task in view.tasks_in_slots(service.id, {(1, NodeId(""))}) if is_starting else view.each_task_of_service(service.id):
         status, row = view.status_of(task.id), view.specs.get(task.spec)
         was_started = (status.state is TaskState.STARTING and status.pid) or status.state is TaskState.FAILED
         if task.spec == service.spec and (status.state is TaskState.COMPLETE or (was_started and row and row.spec.lifecycle)):
+            return True
+        if is_live(task) and is_loading(view, task) and is_inner_tier(view, service):
             return True
     return False
 

@@ -39,6 +39,14 @@ def is_ready(view: View, task: Task) -> bool:
     return status.state is TaskState.RUNNING and not status.failed_check
 
 
+def is_loading(view: View, task: Task) -> bool:
+    """Return True if the program of a task without a health check has started, and its node says that it has yet to listen."""
+    status = view.status_of(task.id)
+    if status.state is not TaskState.STARTING or status.check_interval_ns:
+        return False
+    return status.serves_early or bool(status.missing_ports)
+
+
 def ready_at(view: View, task: Task) -> Instant:
     """Return the time at which a task first became ready, or 0."""
     return view.status_of(task.id).running_at

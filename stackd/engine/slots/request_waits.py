@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from stackd.base.time import SECOND
 from stackd.engine.slots.old_version import old_task_to_restart
-from stackd.engine.slots.readiness import has_converged, was_stable
-from stackd.engine.slots.slots import Slot, is_lost, is_unplaceable, slots_of, still_stopping
+from stackd.engine.slots.readiness import has_converged, is_loading, was_stable
+from stackd.engine.slots.slots import Slot, is_live, is_lost, is_unplaceable, slots_of, still_stopping
+from stackd.engine.state.inner_ports import is_inner_tier
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.request_limits import WAIT_SECONDS
@@ -29,13 +30,21 @@ def requests_wait(view: View, service: Service) -> bool:
 
 
 def connections_wait(view: View, service: Service) -> bool:
-    """Return True if new TCP connections to a service's virtual IPs and published ports wait, like its requests."""
-    return service.settings.holds_connections and requests_wait(view, service)
+    """Return True if new TCP connections to a service's virtual IPs and published ports wait, like its requests.
+
+    They wait for an inner tier's program to listen only with `hold_connections`, and otherwise until it has started.
+    """
+    holds = service.settings.holds_connections
+    if holds is False or not requests_wait(view, service):
+        return False
+    if holds or not is_inner_tier(view, service):
+        return True
+    return not any(is_live(task) and is_loading(view, task) for task in view.each_task_of_service(service.id))
 
 
 def serves(view: View, task: Task) -> bool:
     """Return True if a task takes traffic on all the ports that it must serve."""
-    return takes_traffic(view, task) and not view.status_of(task.id).missing_ports
+    return takes_traffic(view, task) and not view.status_of(task.id).missing_ports and not is_loading(view, task)
 
 
 def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:

@@ -1,4 +1,4 @@
-"""Finds the routes and published ports that a task or a version served at its start (design/065).
+"""Finds the routes and ports that a task or a version served at its start (design/065).
 
 The same program opens these again when it is restarted, unlike a port that it opened later, such as a debugger's.
 """
@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.slots import is_live, is_running
-from stackd.engine.state.listening import IMAGE_PORT, SECONDARY_WAIT, reachable_ports
+from stackd.engine.state.inner_ports import inner_ports, is_inner_tier
+from stackd.engine.state.listening import IMAGE_PORT, SECONDARY_WAIT, SILENCE_WAIT, reachable_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.port_targets import port_targets, routed_targets
 from stackd.engine.state.status import TaskStatus
@@ -29,6 +30,13 @@ VERSIONS_MAX = 8
 
 def stored_names(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(set(names))[:NAMES_MAX])
+
+
+def can_be_awaited(view: View, service: Service) -> bool:
+    """Return True if a service's tasks pass on what they serve."""
+    if service.iteration:
+        return False
+    return is_inner_tier(view, service) or bool(port_targets(view, service))
 
 
 def is_same_program(view: View, old_spec: SpecDigest, new_spec: SpecDigest) -> bool:
@@ -54,6 +62,8 @@ def served_at_start(view: View, version: Service, status: TaskStatus) -> set[str
 
 
 def _names_served(view: View, version: Service, status: TaskStatus, ports: Set[int]) -> set[str]:
+    if is_inner_tier(view, version):
+        return {str(port) for port in inner_ports(version, status) & ports}
     if status.image_port in ports:
         ports = ports | {IMAGE_PORT}
     return {name for name, targets in port_targets(view, version).items() if targets <= ports}
@@ -76,6 +86,8 @@ def _is_start_over(view: View, service: Service, status: TaskStatus) -> bool:
     age = view.now - status.running_at
     if age > (service.settings.update.progress_deadline_ns or UpdateConfig().progress_deadline_ns):
         return True
+    if is_inner_tier(view, service):
+        return age > SILENCE_WAIT and bool(inner_ports(service, status))  # its metrics may come up long before it serves
     served = served_last(view, service, status)
     serves_routes = all(str(port) in served for port in routed_targets(view, service))
     return age > SECONDARY_WAIT and bool(served) and serves_routes
@@ -83,7 +95,7 @@ def _is_start_over(view: View, service: Service, status: TaskStatus) -> bool:
 
 def remember_start_ports(view: View, service: Service) -> tuple[ServedAtStart, ...]:
     """Return a service's `served_by_versions` with what all replicas of its current spec served at their start."""
-    if service.iteration or not port_targets(view, service):
+    if not can_be_awaited(view, service):
         return service.served_by_versions
     own = (task for task in view.tasks_of_service(service.id) if task.spec == service.spec)
     statuses = (view.status_of(task.id) for task in own if is_live(task) and is_running(view, task))

@@ -11,7 +11,7 @@ from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
-from stackd.engine.slots.unless_data import order_yields
+from stackd.engine.slots.unless_data import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_data import is_pinned
@@ -37,6 +37,8 @@ def drains_start_first(slots: SlotSet) -> bool:
         return False
     if settings.drain_start_first:
         return True
+    if is_silent(slots.draft, slots.service, None, slots.draft.each_task_of_service(slots.service.id)):
+        return False
     is_unset = slots.service.knows_drain_order and not (settings.drain_stop_first or order_yields(slots.draft, slots.service))
     writes = any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)
     return is_unset and settings.update.order is UpdateOrder.START_FIRST and not writes and not spec.network_of

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence, Set
 from msgspec.structs import replace
 
 from stackd.base.records import Record
-from stackd.base.time import SECOND, Duration
+from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.engine.state.status import ListeningSocket
 
 IMAGE_PORT = 0
@@ -15,8 +15,14 @@ IMAGE_PORT = 0
 
 PORTS_NAMED = 4
 
+FIRST_EPHEMERAL_PORT = 32_768
+"""Start of Linux's ephemeral port range. Clients can't know these ports, so stackd waits only for one that is exposed."""
+
 SECONDARY_WAIT = Duration(10 * SECOND)
 """Time for which a task that is reachable otherwise waits for the ports that are only expected of it."""
+
+SILENCE_WAIT = Duration(MINUTE)
+"""Time for which an inner tier may listen nowhere before it counts as ready all the same."""
 
 
 class AwaitedPorts(Record):
@@ -28,6 +34,7 @@ class AwaitedPorts(Record):
     - `loading_ns`: the time for which it must then stay up.
     - `secondary`: those of the `ports` that it may lack, if it listens on another awaited port.
     - `guessed`: further ports, all of which it may lack.
+    - `is_inner`: they are those of an inner tier. Then any one of the `ports` is enough, and no other is.
     """
 
     ports: tuple[int, ...]
@@ -37,6 +44,7 @@ class AwaitedPorts(Record):
     loading_ns: Duration = Duration(0)
     secondary: tuple[int, ...] = ()
     guessed: tuple[int, ...] = ()
+    is_inner: bool = False
 
     def for_image(self, image_port: int) -> AwaitedPorts:
         """Return the same ports with the number of the image's port in place of IMAGE_PORT, or without it if there is none."""
@@ -55,12 +63,16 @@ class AwaitedPorts(Record):
         moved, or that it has opened on a loopback address.
         """
         missing = {*self.ports, *self.guessed} - reachable_ports(sockets)
+        if is_healthy and self.is_inner:
+            missing &= set(self.ports)
         if is_healthy:
             missing &= {*self.moved, *(socket.port for socket in sockets)}
         return missing
 
     def is_unreachable(self, sockets: Sequence[ListeningSocket], missing: Set[int]) -> bool:
         """Return True if the `missing` ports are evidence that a task with `sockets` doesn't work, and not merely a sign."""
+        if self.is_inner:
+            return bool(self.ports) and missing >= set(self.ports)
         on_loopback = missing & {socket.port for socket in sockets}
         if on_loopback and on_loopback >= set(self.ports or self.guessed):
             return True
@@ -68,6 +80,17 @@ class AwaitedPorts(Record):
         if reachable_ports(sockets) & {*self.ports, *self.guessed}:
             owed -= set(self.secondary)
         return bool(owed)
+
+    def is_silent(self, sockets: Sequence[ListeningSocket]) -> bool:
+        """Return True if an inner tier with `sockets` has opened no port that a client could know."""
+        return self.is_inner and not fixed_ports(sockets, known={*self.ports, *self.guessed})
+
+    @property
+    def longest_guess(self) -> Duration:
+        """Return the longest time for which ports that a task can do without may delay it."""
+        if self.is_inner and not self.ports:
+            return Duration(SILENCE_WAIT + SECONDARY_WAIT)
+        return SECONDARY_WAIT if self.secondary or self.guessed else Duration(0)
 
 
 def is_loopback(socket: ListeningSocket) -> bool:
@@ -77,6 +100,11 @@ def is_loopback(socket: ListeningSocket) -> bool:
 def reachable_ports(sockets: Iterable[ListeningSocket] | None) -> set[int]:
     """Return the ports on which a task accepts connections from outside its own network namespace."""
     return {one.port for one in sockets or () if not is_loopback(one)}
+
+
+def fixed_ports(sockets: Iterable[ListeningSocket] | None, *, known: Set[int]) -> set[int]:
+    """Return the reachable ports that the kernel hasn't chosen: those below its range, and the `known` ones."""
+    return {port for port in reachable_ports(sockets) if port < FIRST_EPHEMERAL_PORT or port in known}
 
 
 def misplaced_sockets(sockets: Iterable[ListeningSocket], ports: Sequence[int]) -> list[ListeningSocket]:

@@ -14,7 +14,7 @@ from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
-from stackd.engine.slots.unless_data import order_yields
+from stackd.engine.slots.unless_data import is_silent, order_yields
 from stackd.engine.state.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Task
@@ -142,6 +142,7 @@ class Turns:
 
     def _prepare(self, replica: Replica) -> Task:
         yields = order_yields(self._draft, self._service, self._rollout, replica.slot.latest.slot)
+        yields = yields or is_silent(self._draft, self._service, self._rollout, replica.old)
         has_volume = mounts_exclusive_volume(self._service.settings, self._slots.wanted.spec)
         return self._slots.create_task(
             replica.slot.key,

@@ -9,9 +9,11 @@ from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
-from stackd.engine.state.listening import IMAGE_PORT, AwaitedPorts, format_ports
+from stackd.engine.state.inner_ports import is_inner_tier, numbered_ports
+from stackd.engine.state.listening import IMAGE_PORT, SILENCE_WAIT, AwaitedPorts, format_ports
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.node_features import LEVEL_8_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.port_targets import lends_network
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.routes import (
     has_ingress_node,
@@ -20,14 +22,16 @@ from stackd.engine.state.routes import (
 )
 from stackd.engine.state.view import View
 from stackd.engine.update.standby import allows_handover, lockable_sources
-from stackd.spec.stack import UpdateOrder
+from stackd.spec.stack import EndpointMode, UpdateOrder
 
 
 def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
     """Say where the `started` tasks of a forecast must listen, or return "" if that doesn't decide whether they are ready."""
+    if is_inner_tier(view, service):
+        return _describe_inner_readiness(view, service, started)
     if not (ports := _awaited(view, service, started)):
         return ""
-    if older := _older_node(view, [task.node_id for task in started]):
+    if older := _older_node(view, [task.node_id for task in started], LEVEL_8_SPECS):
         return f"as soon as it runs, because {older} has an older stackd"
     secondary = {port for awaited, _ in _waits(view, service, started) for port in (*awaited.secondary, *awaited.guessed)}
     if required := ports - secondary:
@@ -42,11 +46,26 @@ def describe_readiness(view: View, service: Service, started: Sequence[Task]) ->
     return f"{condition}; otherwise the release fails after {seconds:g} s"
 
 
+def _describe_inner_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
+    waits = [awaited for awaited, has_check in _waits(view, service, started) if not has_check]
+    if not waits:
+        return ""
+    if older := _older_node(view, [task.node_id for task in started], LEVEL_9_SPECS):
+        return f"as soon as it runs, because {older} has an older stackd"
+    owed = {port for awaited in waits for port in awaited.ports}
+    if not owed:
+        guessed = {port for awaited in waits for port in awaited.guessed}
+        return f"once it listens on {_format_places(guessed)}, or else after {SILENCE_WAIT / SECOND:g} s"
+    condition = f"once it listens on {_format_places(owed)}"
+    if seconds := service.settings.update.progress_deadline_ns / SECOND:
+        return f"{condition}; without any of its exposed ports, the release fails after {seconds:g} s"
+    return condition
+
+
 def _may_hand_over(view: View, service: Service) -> bool:
     spec = spec_of(view, service.spec)
-    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not mounts_exclusive_volume(
-        service.settings, spec
-    )
+    has_volume = mounts_exclusive_volume(service.settings, spec)
+    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not has_volume
     has_mount = bool(lockable_sources(service.settings, spec)) or keeps_exclusive_volume(view, service, spec)
     return starts_first and has_mount and allows_handover(view, service)
 
@@ -59,19 +78,54 @@ def _format_places(ports: set[int]) -> str:
 
 
 def describe_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
-    """Say what happens to a service's routes while the `started` tasks replace others, with a gap between them or without."""
+    """Say what happens to a service's requests while the `started` tasks replace others, with a gap between them or without."""
+    if is_inner_tier(view, service):
+        return _describe_inner_requests(view, service, started, has_gap=has_gap)
     if not started or not has_ingress_node(view) or all(route.redirect for route in routes_of(view, service)):
         return ""
     drain = spec_of(view, service.spec).drain_time_ns / SECOND
     open_ones = f"open connections get {drain:g} s (drain_time) before the stop signal"
-    if has_gap and (older := _older_node(view, [node.id for node in view.ingress_nodes() if ingress_ports(node)])):
+    entry_nodes = [node.id for node in view.ingress_nodes() if ingress_ports(node)]
+    if has_gap and (older := _older_node(view, entry_nodes, LEVEL_8_SPECS)):
         return f"fail while no task runs, because the entry node {older} has an older stackd"
-    is_watched = _awaited(view, service, started) and not _older_node(view, [task.node_id for task in started])
+    is_watched = _awaited(view, service, started) and not _older_node(view, [task.node_id for task in started], LEVEL_8_SPECS)
     if not is_watched and not all(is_checked(view, task) for task in started):
         return f"can fail until the new task listens; {open_ones}"
     if has_gap:
         return f"wait up to {WAIT_SECONDS} s ({WAITING_PER_ROUTE} for each route, {WAITING_IN_ALL} in all); {open_ones}"
     return f"go to ready tasks throughout; {open_ones}"
+
+
+def _describe_inner_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
+    """Say what happens to the connections from other services, or return "" if the service listens for none."""
+    if not any(numbered_ports(task.must_serve) for task in started):
+        return ""
+    if failure := _inner_failure(view, service, started, has_gap=has_gap):
+        return f"from other services {failure}"
+    if has_gap:
+        return f"from other services wait up to {WAIT_SECONDS} s; open connections end with the old task"
+    return "from other services go to ready tasks throughout; open connections end with the old task"
+
+
+def _inner_failure(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
+    """Say why new connections to an inner tier can fail, with the remedy, or return ""."""
+    settings = service.settings
+    if settings.endpoint_mode is not EndpointMode.VIP:
+        return "can fail, because they go to a task's own address; remove `endpoint_mode: dnsrr`"
+    if has_gap and settings.holds_connections is False:
+        return "fail while no task listens; remove `hold_connections: false`"
+    if all(is_checked(view, task) for task in started):
+        return ""
+    until_listening = "can fail until the new task listens"
+    if settings.ignores_ports:
+        return f"{until_listening}; remove `wait_for_ports: false`, or add a health check"
+    if lends_network(view, service):
+        return f"{until_listening}; add a health check"
+    if older := _older_node(view, [task.node_id for task in started], LEVEL_9_SPECS):
+        return f"{until_listening}; upgrade stackd on {older}, or add a health check"
+    if has_gap and not settings.holds_connections:
+        return f'{until_listening}; to let them wait, add `defaults: "1.3"` or `hold_connections: true` under x-stackd'
+    return ""
 
 
 def _awaited(view: View, service: Service, started: Sequence[Task]) -> set[int]:
@@ -88,6 +142,6 @@ def _waits(view: View, service: Service, started: Sequence[Task]) -> Iterator[tu
             yield awaited, has_check
 
 
-def _older_node(view: View, nodes: Sequence[str]) -> str:
+def _older_node(view: View, nodes: Sequence[str], feature: str) -> str:
     found = (one.description for one in map(view.node_statuses.get, nodes) if one is not None)
-    return min((one.hostname for one in found if LEVEL_8_SPECS not in one.features), default="")
+    return min((one.hostname for one in found if feature not in one.features), default="")

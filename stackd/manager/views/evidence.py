@@ -12,12 +12,13 @@ from stackd.base.formatting import format_binary_size
 from stackd.engine.outcome.failure_evidence import Symptom, Witness, find_witness, output_of
 from stackd.engine.slots.readiness import stable_at
 from stackd.engine.slots.slots import is_live, slots_of
+from stackd.engine.state.inner_ports import is_inner_tier
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH, RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
-from stackd.manager.views.ports import UNSERVED_PORT, advice_on_ports
+from stackd.manager.views.ports import UNSERVED_PORT, advice_on_inner_ports, advice_on_ports
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
 
@@ -89,7 +90,10 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
             then = f"if the program has started, correct the health check; try it with `stackd exec {name} COMMAND`"
         case Symptom.NOT_LISTENING:
             kind, what, why = UNSERVED_PORT, "is waiting for its program to listen", status.message
-            then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
+            if is_inner_tier(view, service):
+                then = advice_on_inner_ports(service, status.listeners or (), status.missing_ports)
+            else:
+                then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
             then += f"; {PORT_RULE_SWITCH}"
         case Symptom.NOT_CHECKED:
             what, why, then = "is waiting for its health check", "no check has finished yet", logs

@@ -1,4 +1,4 @@
-"""Finds the routes and published ports that lead to no listening socket. Pure."""
+"""Finds the routes, published ports and inner tiers that have no listening socket. Pure."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
+from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.slots import is_live, is_running
-from stackd.engine.state.listening import format_ports, format_sockets, misplaced_sockets, reachable_ports
+from stackd.engine.state.inner_ports import inner_ports, is_inner_tier, numbered_ports
+from stackd.engine.state.listening import SILENCE_WAIT, format_ports, format_sockets, misplaced_sockets, reachable_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes import has_ingress_node
 from stackd.engine.state.status import ListeningSocket
@@ -67,12 +69,51 @@ def routed_ports(view: View, service: Service, resolver: RouteResolver) -> set[i
 
 
 def port_problems(view: View, services: Iterable[Service], now: Instant) -> Iterator[ProblemView]:
-    """Yield up to two warnings for each service: one for its routes, and one for its other published ports."""
+    """Yield up to two warnings for each service: one for its routes, and one for its published or inner ports."""
     for service, routed in view.memoized(_with_routed_ports, {"": (tuple(services),)})[""]:
         overdue = [one for one in unserved_ports(view, service, routed) if one.is_overdue(now)]
         for is_routed in (True, False):
             if alike := [one for one in overdue if one.is_routed is is_routed]:
                 yield _problem(view, service, alike)
+        if (silent := _silent_task(view, service, now)) is not None:
+            yield _silence_problem(view, service, silent)
+
+
+def _silent_task(view: View, service: Service, now: Instant) -> Task | None:
+    """Return a task of an inner tier that counts as ready only because the wait for its predecessor's ports has ended.
+
+    Unless the file exposes one of them, the change may be intended, and the task is returned only for a minute.
+    """
+    if service.settings.ignores_ports or not any(version.names for version in service.served_by_versions):
+        return None
+    if service.removing or not is_inner_tier(view, service):
+        return None
+    for task in view.each_task_of_service(service.id):
+        status = view.status_of(task.id)
+        if status.listeners is None or not (is_live(task) and is_running(view, task)) or is_checked(view, task):
+            continue
+        ports = numbered_ports(task.must_serve)
+        if not ports or inner_ports(service, status):
+            continue
+        if ports.intersection(service.settings.exposed_ports) or now - status.running_at < SILENCE_WAIT:
+            return task
+    return None
+
+
+def _silence_problem(view: View, service: Service, task: Task) -> ProblemView:
+    status = view.status_of(task.id)
+    ports = sorted(numbered_ports(task.must_serve))
+    return ProblemView(
+        level=KNOW,
+        kind=UNSERVED_PORT,
+        subject=service.name,
+        stack=service.stack,
+        since=rfc3339(status.running_at),
+        what=f"{service.name} no longer listens on {format_ports(ports)}",
+        next=f"{advice_on_inner_ports(service, status.listeners or (), ports)}; {PORT_RULE_SWITCH}",
+        task=task_name(view, service.name, task),
+        expected=True,  # nothing shows that the port had clients
+    )
 
 
 def _with_routed_ports(view: View, services: Iterable[Service]) -> list[tuple[Service, set[int]]]:
@@ -104,6 +145,15 @@ def with_port_switch(view: View, service: Service, hint: str) -> str:
     if rollout is None or not rollout.lacked_ports:
         return hint
     return f"{hint}; {PORT_RULE_SWITCH}"
+
+
+def advice_on_inner_ports(service: Service, sockets: Sequence[ListeningSocket], ports: Sequence[int]) -> str:
+    """Return the hint for an inner tier's task that has `sockets`, but none for the `ports` of its predecessor."""
+    if misplaced_sockets(sockets, ports):
+        return "make the program listen on 0.0.0.0"
+    if sockets and set(ports) & set(service.settings.exposed_ports):
+        return "correct `expose`, or the port that the program uses"
+    return f"run `stackd logs {service.name}` to see whether the program has started"
 
 
 def advice_on_ports(service: Service, sockets: Sequence[ListeningSocket], ports: Sequence[int], key: str) -> str:

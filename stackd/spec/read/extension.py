@@ -22,7 +22,7 @@ from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
+from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
@@ -58,6 +58,7 @@ def read_service_extension(value: Value) -> Extension:
         max_crashes=update.read("max_crashes", Value.integer, None),
         wait_for_ports=update.read("wait_for_ports", Value.boolean, None),
         unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
+        unless_silent=_unless_silent(update["unless_silent"]) if "unless_silent" in update else (),
         run=run,
         backup=backup,
         routes=routes,
@@ -82,6 +83,10 @@ def _shared(value: Value) -> bool | tuple[str, ...]:
             message = f'{item.path}: "{path}" is not an absolute path'
             item.error("spec.volume.shared", message, "name the mount by its path in the container, such as /app/media")
     return tuple(paths)
+
+
+def _unless_silent(value: Value) -> tuple[str, ...]:
+    return tuple(item.choice(ORDER_KEYS) for item in value.distinct_items())
 
 
 def _confirmed_keys(value: Value) -> tuple[str, ...]:

@@ -35,11 +35,14 @@ class FailureAction(enum.StrEnum):
 
 
 class UnlessData(enum.StrEnum):
-    """The keys under `deploy` that `x-stackd.update.unless_data` can name."""
+    """The keys under `deploy` that `x-stackd.update.unless_data` can name. `unless_silent` can name the orders."""
 
     UPDATE_ORDER = "update_config.order"
     FAILURE_ACTION = "update_config.failure_action"
     ROLLBACK_ORDER = "rollback_config.order"
+
+
+ORDER_KEYS = (UnlessData.UPDATE_ORDER, UnlessData.ROLLBACK_ORDER)
 
 
 class OnFailure(enum.StrEnum):
@@ -226,13 +229,17 @@ class ServiceSettings(Record):
     members: Annotated[Membership | None, since(9)] = None
     """With None, a group always makes members, and a slot template does so if there is data (`engine.state.groups`)."""
     wait_for_ports: Annotated[bool | None, since(9)] = None
-    """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen."""
-    holds_connections: Annotated[bool, since(9)] = True
-    """New TCP connections wait while the next task is on its way. Otherwise they are refused at once."""
+    """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen,
+    and makes an inner tier owe its exposed ports."""
+    holds_connections: Annotated[bool | None, since(9)] = None
+    """New TCP connections wait for the next task: with True until it is ready, and with None only until an inner tier's program
+    has started. With False they are refused at once."""
     shared_mounts: Annotated[tuple[str, ...], since(9)] = ()
     """The paths in the container whose mounts are safe for two versions (`engine.state.exclusive_data`)."""
     on_failure: Annotated[OnFailure | None, since(9)] = None
     """None is like KEEP, but nobody has chosen it."""
+    unless_silent: Annotated[tuple[UnlessData, ...], since(9)] = ()
+    """The orders that don't apply to a replica that listens on no port, such as a worker."""
 
     @property
     def returns_with_release(self) -> bool:
@@ -314,4 +321,6 @@ class ServiceSpec(Record):
             settings = replace(settings, members=None)
         if "wait_for_ports" in self.corrections:
             settings = replace(settings, wait_for_ports=None)
+        if "hold_connections" in self.corrections:
+            settings = replace(settings, holds_connections=None)
         return settings

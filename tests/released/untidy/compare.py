@@ -53,6 +53,16 @@ WRONG_RESULTS = (
         ("waits",),
         harm="It stopped the old task for any silent successor. A slow or hung one took the service down, with exit code 0.",
     ),
+    *(
+        WrongResult(
+            commit,
+            "inner-metrics-switched-off",
+            ("release",),
+            ("waits",),
+            harm="It took a silent successor for ready. One that crashed while loading took the site down, with exit code 0.",
+        )
+        for commit in ("b6e8b90", "af0cc85")
+    ),
 )
 
 

@@ -19,6 +19,12 @@ PROGRAMS = {
     "ftp": Program(ports=(21,), on_demand=(21104,)),
     "java": Program(ports=(80,), load_seconds=90),
     "broker": Program(ports=(61616,), takes_lock=True),
+    "moving:1": Program(ports=(80,)),
+    "moving:2": Program(ports=(8000,)),
+    "random-port:1": Program(ports=(41873,)),
+    "random-port:2": Program(ports=(50212,)),
+    "metrics:1": Program(ports=(9090,)),
+    "metrics:2": Program(),
     "postgres": Program(ports=(5432,)),
 }
 

@@ -127,3 +127,18 @@ database-in-a-folder:
   x-stackd: {dialect: compose}
   services:
     db: {image: "postgres:RELEASE", restart: always, volumes: ["/srv/db:/var/lib/postgresql/data"]}
+
+inner-ports-that-change:
+  services:
+    api: {image: "debug-build:RELEASE"}
+    admin: {image: "moving:RELEASE", expose: [80]}
+    rpc: {image: "random-port:RELEASE"}
+    worker: {image: "worker:RELEASE"}
+    search: {image: "java:RELEASE", deploy: {update_config: {failure_action: rollback}}}
+
+inner-metrics-switched-off:
+  services:
+    worker:
+      image: metrics:RELEASE
+      deploy: {update_config: {failure_action: rollback}}
+      x-stackd: {update: {progress_deadline: 30s}}

@@ -189,5 +189,6 @@ def test_the_lines_own_pin_and_group_leave_out_logs_and_caches(settings, logs_an
 
 
 def test_keys_that_the_file_sets_are_no_corrections():
-    service = web("volumes: [/srv/c:/cache]\nx-stackd: {volumes: {logs_and_caches: disposable}, update: {members: never}}")
+    keys = "{volumes: {logs_and_caches: disposable}, update: {members: never}, hold_connections: true}"
+    service = web(f"volumes: [/srv/c:/cache]\nx-stackd: {keys}")
     assert service.without_corrections(service.settings) == service.settings

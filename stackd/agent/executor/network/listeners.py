@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from pathlib import Path
 
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
+from stackd.engine.state.listening import FIRST_EPHEMERAL_PORT
 from stackd.net.kernel import sock_diag
 from stackd.net.kernel.conntrack import LOOPBACKS
 from stackd.spec.stack import Port
@@ -24,9 +25,6 @@ _LISTENING = {"tcp": "0A", "udp": "07"}
 
 LISTEN_SECONDS = 5.0
 """Time to wait for a task without a health check to listen, after which it receives traffic anyway."""
-
-FIRST_EPHEMERAL_PORT = 32_768
-"""Start of Linux's ephemeral port range. Clients can't know these ports, so stackd never waits for them."""
 
 IN_FLIGHT_SECONDS = 0.05
 """Maximum time that a connection's first packet is in flight on a loaded machine. A draining task can still get new connections

@@ -203,6 +203,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and (row.spec.lifecycle or row.spec.keeps_unhealthy):
             dirty.mark_slot(task.service_id, slot_key(task))  # it has started, or its health has changed
+        if reported.serves_early and not before.serves_early:
+            dirty.mark_slot(task.service_id, slot_key(task))  # its dependents may start
         if reported.lacks_image != before.lacks_image or reported.unconfirmed_ns < before.unconfirmed_ns:
             dirty.mark_slot(task.service_id, slot_key(task))
         if reported.listeners != before.listeners and (service := draft.services.get(task.service_id)) and service.next:

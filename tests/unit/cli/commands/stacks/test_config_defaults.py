@@ -1,6 +1,7 @@
 """Tests that `stackd config` prints what the `defaults` line has chosen, as a file that deploys to the same specs."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.spec import load
 
@@ -27,6 +28,8 @@ def test_printed_stack_needs_no_defaults_line(stackd, tmp_path, dialect):
     (tmp_path / "shop.yaml").write_text(STACK)
     printed = stackd("config", "-f", str(tmp_path / "shop.yaml")).out
     assert ("order: start-first" in printed, "defaults:" in printed) == (True, False)
-    assert load(printed).spec == load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
+    filled = load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
+    written_out = tuple(replace(service, corrections=()) for service in filled.services)  # the printed file sets those keys
+    assert load(printed).spec == replace(filled, services=written_out)
     (tmp_path / "shop.yaml").write_text(printed)
     assert stackd("config", "-f", str(tmp_path / "shop.yaml")).out == printed
