@@ -12,6 +12,7 @@ from unittest import mock
 
 from stackd.simulation.loop import VirtualLoop
 from tests.explore import rare_operations, release_operations  # noqa: F401  # they register operations
+from tests.explore.application import APPLICATION_OPERATIONS, ApplicationWorld
 from tests.explore.checks import CHECKS
 from tests.explore.data import cluster_file  # noqa: F401  # it registers operations
 from tests.explore.data.migrations import MigratedWorld
@@ -41,6 +42,9 @@ RELEASE_SPREAD = 4
 DATA_SPREAD = 12
 """The same for the shapes with rows or members, which offer fewer operations."""
 
+APPLICATION_SPREAD = 8
+"""The same for the whole application."""
+
 CORRECTION_SPREAD = 8
 """One of this many sequences that need no correction still ends with one."""
 
@@ -66,6 +70,8 @@ def violation_for(error):
 def simulation(shape, seed, trace=None, *, checks=CHECKS, checks_invariants=False):
     """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
     kind = MigratedWorld if shape.migrates_rows else DataWorld if shape.has_rows else SimulatedWorld
+    if shape.has_proxy:
+        kind = ApplicationWorld
     world = (MemberWorld if shape.members else kind)(shape, seed, checks_invariants=checks_invariants)
     run = Run(shape, world, checks, trace)
     world.listener = run.notify
@@ -154,6 +160,8 @@ class Search:
             return self.draws(shape, steps, DATA_SPREAD)
         if names <= USUAL_OPERATIONS:
             return True
+        if shape.has_proxy:
+            return self.draws(shape, steps, APPLICATION_SPREAD)
         if names <= set(RELEASE_OPERATIONS) and not shape.is_usual:
             return shape.name in MAIN_SHAPES or self.draws(shape, steps, RELEASE_SPREAD)
         return self.draws(shape, steps, SPREAD)
@@ -181,6 +189,8 @@ class _Walk:
     def _possible(self):
         allowed = DATA_OPERATIONS | NEIGHBOURS if self._run.shape.has_rows else OPERATIONS
         allowed = MEMBER_OPERATIONS if self._run.shape.members else allowed
+        if self._run.shape.has_proxy:
+            allowed = APPLICATION_OPERATIONS
         if self._run.shape.data_mount != NAMED:
             allowed = WITHOUT_BACKUPS | NEIGHBOURS
         allowed = self._run.shape.triples or allowed

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import NamedTuple
 
+from tests.explore.application_stack import as_application
 from tests.explore.pairwise import covering_rows
 
 STACK, WEB, MIGRATION = "app", "app_web", "app_migrate"
@@ -55,6 +56,7 @@ class Release(NamedTuple):
     secret: str = ""
     has_wrong_port: bool = False
     partner: Build | None = None
+    database_setting: int = 0
 
     def build_of(self, stack):
         return self.partner if stack == NEIGHBOUR else self.build
@@ -99,6 +101,8 @@ class Shape:
     names_commit: bool = False
     """Its pipeline runs `sync --wait` with `--commit`."""
     has_route: bool = False
+    has_proxy: bool = False
+    """`web` is an inner tier of an application with `defaults: "1.3"`."""
     has_canary: bool = False
     has_worker: bool = False
     shares_build: bool = False
@@ -153,6 +157,8 @@ class Shape:
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
         if self.has_line:
             stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": "1.2"}
+        if self.has_proxy:
+            stack = as_application(stack, release, program("proxy", Build()))
         if release.secret:
             stack["secrets"] = {"token": {"file": "./token"}}
             stack["services"]["web"]["secrets"] = ["token"]
@@ -300,6 +306,12 @@ def _usual():
         yield Shape(name, replicas=1, is_usual=True, has_route=True, has_check=False, **options, **safe)
 
 
+def _application():
+    parts = {"has_proxy": True, "has_worker": True, "shares_build": True, "has_migration": True, "has_database": True}
+    expected = {"order": "start-first", "failure_action": "rollback"}
+    return Shape("application", replicas=1, is_usual=True, has_line=True, has_check=False, **parts, **expected)
+
+
 def _small(name, operations, **options):
     return Shape(name, triples=("good", *operations.split()), **({"replicas": 1} | options))
 
@@ -374,6 +386,7 @@ SHAPES = {
         _pair("pair-window", "open-window", gate="window"),
         _pair("pair-approval", "approve retry", gate="approval"),
         _pair("pair-staged", "staging-only", has_staging=True),
+        _application(),
     )
 }
 

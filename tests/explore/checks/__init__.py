@@ -3,6 +3,7 @@
 Every exception that a check makes goes through `Check.exempt`, and quotes its condition from the manual.
 """
 
+from tests.explore.checks.applications import Applications
 from tests.explore.checks.availability import Availability
 from tests.explore.checks.corrections import Corrections
 from tests.explore.checks.data import Data
@@ -34,6 +35,7 @@ CHECKS = (
     Previews,
     Stops,
     Requests,
+    Applications,
     Quorum,
     Rebuilds,
     Hints,
