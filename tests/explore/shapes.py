@@ -234,6 +234,8 @@ class Shape:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
         if self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
+        if self.has_proxy:
+            return rules  # its line chooses the revert
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
 
 
@@ -308,7 +310,7 @@ def _usual():
 
 def _application():
     parts = {"has_proxy": True, "has_worker": True, "shares_build": True, "has_migration": True, "has_database": True}
-    expected = {"order": "start-first", "failure_action": "rollback"}
+    expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
     return Shape("application", replicas=1, is_usual=True, has_line=True, has_check=False, **parts, **expected)
 
 

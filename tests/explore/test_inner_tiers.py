@@ -104,9 +104,9 @@ def test_a_silent_release_is_only_delayed_and_the_next_is_not(line, keys, image)
 def test_with_the_newer_line_a_release_without_its_exposed_port_fails_while_the_old_task_serves(image):
     async def story(cluster):
         (old,) = programs(cluster)
-        assert (await cluster.run_on_file("apply", stack(image, "1.3", EXPOSED))).exit_code == 6
-        assert programs(cluster) == [old]
-        assert any(SWITCH in problem["next"] for problem in await cluster.problems())
+        released = await cluster.run_on_file("apply", stack(image, "1.3", EXPOSED))
+        assert (released.exit_code, programs(cluster)) == (6, [old])
+        assert SWITCH in released.output.splitlines()[-1]
         switched_off = stack(image, "1.3", EXPOSED, update={"wait_for_ports": False})
         assert (await cluster.run_on_file("apply", switched_off)).exit_code == 0
 
