@@ -25,10 +25,10 @@ from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH
-from stackd.spec.read.defaults import NEWEST_DEFAULTS
+from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 
 LINE_ADVICE = (
-    f'with `x-stackd: {{defaults: "{NEWEST_DEFAULTS}"}}` and no `failure_action`, '
+    f'with `x-stackd: {{defaults: "{PROPOSED_DEFAULTS}"}}` and no `failure_action`, '
     "the previous version would have returned by itself"
 )
 

@@ -12,7 +12,7 @@ KNOWN_DEFAULTS = ("1.2", "1.3")
 
 NEWEST_DEFAULTS = KNOWN_DEFAULTS[-1]
 
-PROPOSED_DEFAULTS = "1.2"
+PROPOSED_DEFAULTS = "1.3"
 """The value that stackd writes into new files."""
 
 UNKNOWN_DEFAULTS = "spec.value.choice"

@@ -9,6 +9,7 @@ import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
+from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.schema import schema_text
 from stackd.spec.shorthand import stack_name
 
@@ -22,7 +23,7 @@ _STARTER = """\
 name: {name}
 
 x-stackd:
-  defaults: "1.2"                  # safe values for omitted keys, such as a rollback if an update fails
+  defaults: "{defaults}"                  # safe values for omitted keys, such as a rollback if a release fails
   executor: auto                   # a node without Docker uses its own python3; `container` always runs the image
 
 services:
@@ -67,7 +68,7 @@ def new(name: str, directory: Path | None) -> None:
     """
     name = stack_name(name)
     folder = directory or Path(name)
-    _write(folder / "stack.yaml", _STARTER.format(schema=_SCHEMA_FILE, name=name, folder=folder))
+    _write(folder / "stack.yaml", _STARTER.format(schema=_SCHEMA_FILE, name=name, folder=folder, defaults=PROPOSED_DEFAULTS))
     schema = folder / _SCHEMA_FILE
     if not schema.exists():
         _write(schema, schema_text())

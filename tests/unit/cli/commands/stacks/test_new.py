@@ -28,6 +28,7 @@ def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: CliRunn
     assert (folder / "shop/stack.yaml").read_text().startswith("# yaml-language-server: $schema=./stack.schema.json\n")
     assert (folder / "shop/stack.schema.json").read_text() == schema_text()
     assert stackd("validate", "-f", "shop").out == "1 file, no errors\n"
+    assert 'defaults: "1.3"' in (folder / "shop/stack.yaml").read_text()
 
 
 def test_starter_stack_serves_http_without_docker_or_root(stackd: CliRunner, folder: Path) -> None:
