@@ -133,6 +133,10 @@ class Image(Record):
     from_cluster: bool = False
     """True for the node's copy of an image that was pushed to the cluster."""
 
+    @property
+    def is_pulled(self) -> bool:
+        return bool(self.digest) and not self.is_loaded  # an OCI archive has a digest too
+
 
 def parse_json(data: bytes, kind: type[T], what: str) -> T:
     """Decode untrusted JSON as `kind`. Raises StackdError("image.malformed")."""

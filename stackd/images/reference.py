@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from stackd.images.model import Image
@@ -9,6 +10,8 @@ from stackd.spec.shorthand import image_with_tag
 
 DEFAULT_REGISTRY = "docker.io"
 """Default registry for image names that don't specify one."""
+
+KEPT_REPOSITORY = "stackd-kept"
 
 _OFFICIAL = "library/"
 """Docker Hub namespace of official images, whose names have no slash."""
@@ -36,6 +39,23 @@ def matches(text: str, image: Image) -> bool:
     if at:
         return digest == image.digest and name == _without_tag(image.name.partition("@")[0])
     return name.removeprefix("sha256:").removesuffix(":latest") == image.id
+
+
+def has_repository_of(image: str, names: Iterable[str]) -> bool:
+    """Return True if one of `names` is in the same registry and repository as `image`. Raises StackdError."""
+    wanted = parse_reference(image)[:2]
+    return any(parse_reference(name)[:2] == wanted for name in names if name)
+
+
+def kept_name(image_id: str) -> str:
+    """Return the name by which the leader tells nodes to keep a local image, also after it has lost its tag."""
+    return f"{KEPT_REPOSITORY}:{image_id.removeprefix('sha256:')}"
+
+
+def kept_ids(names: Iterable[str]) -> frozenset[str]:
+    """Return the IDs of the images that have their `kept_name` among `names`."""
+    references = (name.partition(":") for name in names)
+    return frozenset(f"sha256:{tag}" for repository, _, tag in references if repository == KEPT_REPOSITORY)
 
 
 def parse_reference(text: str) -> ImageReference:

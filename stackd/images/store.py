@@ -2,6 +2,7 @@
 
   layers/DIGEST/tree     files of a layer, shared between images; `bytes` next to it holds their size
   names/DIGEST_OF_NAME   an image record (`model.Image`); its mtime is the time of last use
+  kept/ID                the record of an image that a release has recorded, which outlives its name
   new/                   downloads and unpacking in progress; a finished layer is moved out by one rename
 
 A task claims its image with a file in the task directory, so the claim disappears with the task. Removing, claiming and naming
@@ -18,10 +19,11 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Set
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO
 
@@ -97,8 +99,9 @@ class ImageStore:
         self._root = place
         self._has_users = has_users
         self._layers, self._names, self._new = place / "layers", place / "names", place / "new"
+        self._kept = place / "kept"
         self._tasks = tasks
-        for folder in (place, self._layers, self._names, self._new):
+        for folder in (place, self._layers, self._names, self._new, self._kept):
             folder.mkdir(mode=0o700, exist_ok=True)
 
     def sweep(self) -> None:
@@ -227,6 +230,30 @@ class ImageStore:
         claim = _read_claim(directory / CLAIM_FILE)
         return claim.image if claim else None
 
+    def keep(self, image_id: str) -> Image | None:
+        """Return the image with this ID, and keep it even if it loses its name. Return None if the store doesn't have it."""
+        with self._locked():
+            for image in self._kept_images():
+                if image.id == image_id:
+                    return image
+            claimed = (claim.image for _, claim in self._claims())
+            for image in chain(self._images(), claimed):
+                if image.id == image_id:
+                    write_atomic(self._kept / image.id, encode(image), durable=True)
+                    return image
+        return None
+
+    def keep_only(self, image_ids: Set[str]) -> None:
+        """Keep those of these images that the store has, and release the others that were kept."""
+        with self._locked():
+            kept = {image.id for image in self._kept_images()}
+            for image_id in kept - image_ids:
+                (self._kept / image_id).unlink()
+        for image_id in image_ids - kept:
+            self.keep(image_id)
+        if kept - image_ids:
+            self.collect_garbage()
+
     # Removing
 
     def remove(self, name: str) -> Image:
@@ -267,10 +294,10 @@ class ImageStore:
         return tuple(removed), self.collect_garbage()
 
     def collect_garbage(self) -> int:
-        """Delete the layers that no stored image, task or running download needs, and return the number of bytes freed."""
+        """Delete the layers that no stored or kept image, task or running download needs, and return the bytes freed."""
         freed = 0
         with self.scratch("removing unused layers") as trash, self._locked():
-            needed = {layer for image in self._images() for layer in image.layers}
+            needed = {layer for image in chain(self._images(), self._kept_images()) for layer in image.layers}
             needed |= {layer for _, claim in self._claims() for layer in claim.image.layers}
             needed |= {layer for file in self._new.glob(f"*/{_PENDING_LAYERS_FILE}") for layer in file.read_text().split()}
             for layer in self._layers.iterdir():
@@ -282,9 +309,10 @@ class ImageStore:
     # On-disk layout
 
     def _images(self) -> Iterator[Image]:
-        for file in self._names.iterdir():
-            if not file.name.endswith(_TEMPORARY_SUFFIX):
-                yield _read(file)
+        return _read_all(self._names)
+
+    def _kept_images(self) -> Iterator[Image]:
+        return _read_all(self._kept)
 
     def _claims(self) -> Iterator[tuple[Path, ImageClaim]]:
         """Yield each task's directory and the record of which image the task uses."""
@@ -347,6 +375,12 @@ def _read_claim(file: Path) -> ImageClaim | None:
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         return None
     return claim
+
+
+def _read_all(folder: Path) -> Iterator[Image]:
+    for file in folder.iterdir():
+        if not file.name.endswith(_TEMPORARY_SUFFIX):
+            yield _read(file)
 
 
 def _read(file: Path) -> Image:

@@ -29,7 +29,7 @@ from stackd.agent.executor.host_folders import FolderKind, FoundFolder
 from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.tasks.task_data import volume_names
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.messages import LocalImagesReport, LocalImagesRequest, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
@@ -366,6 +366,9 @@ class FakeImages:
     async def prefetch(self, spec: ContainerSpec) -> None:
         now, seconds = asyncio.get_running_loop().time(), self._host.behaviour_of(spec.image).pull_seconds or 0.0
         await asyncio.sleep(self._host.prefetched.setdefault(spec.image, now + seconds) - now)
+
+    async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
+        return LocalImagesReport()
 
     async def load_pushed(self, image: PushedImage) -> None:
         pass

@@ -71,7 +71,7 @@ _SECTIONS = {
 }
 """Maps spec fields to stack file keys. The other fields of `container` have the same name in both."""
 
-_IMAGE_DIGEST_FIELD = "container.digest"
+_IMAGE_PIN_FIELDS = ("container.digest", "container.local_ids")
 
 MAX_SUMMARY_FIELDS = 4
 MAX_SUMMARY_VALUE_LENGTH = 160
@@ -218,15 +218,20 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
     """Compare two specs field by field, and return the differences as (dotted field path, before, after) strings. Secret data
     is never included.
 
-    A changed image digest is reported as a change of the image, unless the image name changed too.
+    A changed image digest or ID is reported as one change of the image, unless the image name changed too.
     """
     found = _differences("", before or {}, after or {})
-    if any(field == "container.image" for field, _, _ in found):
-        return [one for one in found if one[0] != _IMAGE_DIGEST_FIELD]
-    return [
-        ("container.image", old_text, new_text) if field == _IMAGE_DIGEST_FIELD else (field, old_text, new_text)
-        for field, old_text, new_text in found
-    ]
+    pins = [change for change in found if change[0].startswith(_IMAGE_PIN_FIELDS)]
+    if not pins:
+        return found
+    others = [change for change in found if change not in pins]
+    if any(field == "container.image" for field, _, _ in others):
+        return others
+    replaced = [change for change in pins if change[1] and change[2]] or pins
+    old_build = next((old_text for _, old_text, _ in replaced if old_text), "")
+    new_build = next((new_text for _, _, new_text in replaced if new_text), "")
+    others.insert(found.index(pins[0]), ("container.image", old_build, new_build))
+    return others
 
 
 def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str]]:

@@ -21,7 +21,7 @@ from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.executor.storage import StorageBackend
-from stackd.api.agent.messages import Assignment, LogLine
+from stackd.api.agent.messages import Assignment, LocalImagesReport, LocalImagesRequest, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
@@ -346,6 +346,10 @@ class ImageBackend(Protocol):
 
     async def prefetch(self, spec: ContainerSpec, /) -> None:
         """Pull an image that the node lacks. A task that needs it meanwhile joins the pull. Raises StackdError or OSError."""
+        ...
+
+    async def find_local(self, request: LocalImagesRequest, /) -> LocalImagesReport:
+        """Return the images that the node has under some tags, and those of some tasks. Raises StackdError or OSError."""
         ...
 
     async def load_pushed(self, image: PushedImage, /) -> None:

@@ -10,10 +10,11 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable, Set
+from collections.abc import Awaitable, Callable, Set
 from typing import NamedTuple, Protocol
 
 from stackd.base.errors import StackdError
+from stackd.images.reference import kept_ids
 
 log = logging.getLogger(__name__)
 
@@ -65,10 +66,13 @@ class UnavailableImages:
 
 class ImageCollector:
     """Decides when to collect a node's unused images. `retained` is the leader's latest list of the images that services and
-    rollbacks need. Nothing is collected automatically until it has arrived.
+    rollbacks need. Nothing is collected automatically until it has arrived. `keep_only` protects the local images with the
+    given IDs, and releases all others.
     """
 
-    def __init__(self, cache: ImageCache) -> None:
+    def __init__(self, cache: ImageCache, keep_only: Callable[[Set[str]], Awaitable[None]] | None = None) -> None:
+        self._keep_only = keep_only
+        self._kept: Set[str] | None = None
         self.retained: Set[str] | None = None
         self._cache = cache
         self._lock = asyncio.Lock()
@@ -79,11 +83,14 @@ class ImageCollector:
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             is_filling = disk_percent() >= PRESSURE_PERCENT
-            if self.retained is None or not (is_filling or loop.time() - collected_at >= INTERVAL_SECONDS):
+            if self.retained is None:
                 continue
-            collected_at = loop.time()
             try:
-                await self.collect(PRESSURE_UNUSED_SECONDS if is_filling else UNUSED_SECONDS, last_copies=is_filling)
+                if is_filling or loop.time() - collected_at >= INTERVAL_SECONDS:
+                    collected_at = loop.time()
+                    await self.collect(PRESSURE_UNUSED_SECONDS if is_filling else UNUSED_SECONDS, last_copies=is_filling)
+                elif kept_ids(self.retained) != self._kept:
+                    await self._keep_recorded()
             except (StackdError, OSError) as error:
                 log.warning("failed to collect unused images: reason=%s", error)
             except Exception:  # a bug in housekeeping must not stop the agent
@@ -98,4 +105,10 @@ class ImageCollector:
             collected = await self._cache.remove_unused(self.retained or frozenset(), unused_seconds, last_copies=last_copies)
         if collected.names:
             log.info("removed unused images: images=%s freed_bytes=%s", ",".join(collected.names), collected.freed_bytes)
+        await self._keep_recorded()
         return collected
+
+    async def _keep_recorded(self) -> None:
+        if self.retained is not None and self._keep_only is not None:
+            self._kept = kept_ids(self.retained)
+            await self._keep_only(self._kept)

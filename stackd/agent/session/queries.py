@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import Executor
@@ -9,10 +11,13 @@ from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.api.agent.messages import (
+    LOCAL_IMAGES,
     NETWORK_STATUS,
     PREFETCH,
     SWARM_STEP,
     USAGE,
+    LocalImagesReport,
+    LocalImagesRequest,
     NetworkReport,
     NetworkStatusRequest,
     PrefetchRequest,
@@ -24,6 +29,8 @@ from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
 from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.base.errors import StackdError
 from stackd.spec.stack import ContainerSpec
+
+log = logging.getLogger(__name__)
 
 
 class QueryHandlers:
@@ -55,6 +62,14 @@ class QueryHandlers:
         except (StackdError, OSError) as error:
             return PrefetchResponse(error=str(error))
         return PrefetchResponse()
+
+    @LOCAL_IMAGES.handler
+    async def local_images(self, request: LocalImagesRequest) -> LocalImagesReport:
+        try:
+            return await self._executor.images.find_local(request)
+        except (StackdError, OSError) as error:
+            log.warning("failed to read the node's images: reason=%s", error)
+            return LocalImagesReport()
 
     @SWARM_STEP.handler
     async def swarm_step(self, request: SwarmMigrationRequest) -> SwarmMigrationResponse:

@@ -27,7 +27,7 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.log_retention import LogRetention
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -456,6 +456,29 @@ class PrefetchResponse(QueryResponse, tag="image-pulled"):
     error: str = ""
 
 
+class LocalImagesRequest(QueryRequest, tag="local-images"):
+    """Request for the images that the node has under `tags`, and for those that `tasks` run."""
+
+    tags: tuple[str, ...]
+    tasks: tuple[TaskId, ...] = ()
+
+
+class LocalImage(Record):
+    """The image that a node has under a tag. `is_pulled` is False if it was built, loaded or tagged there."""
+
+    tag: str
+    id: str
+    is_pulled: bool
+
+
+class LocalImagesReport(QueryResponse, tag="local-images-found"):
+    """A node's `images`, and the image ID of each task. What the node lacks, or can't read now, is left out."""
+
+    images: tuple[LocalImage, ...] = ()
+    task_images: Pairs = ()
+
+
+LOCAL_IMAGES = Query(LocalImagesRequest, LocalImagesReport, features=(LEVEL_9_SPECS,))
 PREFETCH = Query(PrefetchRequest, PrefetchResponse, features=(LEVEL_7_SPECS,))
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))
 NETWORK_STATUS = Query(NetworkStatusRequest, NetworkReport, features=(LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -46,7 +46,7 @@ from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.removal_watch import wait_removed
 from stackd.daemon.roles.source_previews import MirrorPreviews
 from stackd.daemon.roles.sources import SourceController
-from stackd.daemon.roles.tag_lookup import RegistryTagLookup
+from stackd.daemon.roles.tag_lookup import RegistryTagLookup, are_lookups_disabled
 from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
@@ -61,6 +61,7 @@ from stackd.manager.control.build import Control
 from stackd.manager.core.faults import Work
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import reject_agent
+from stackd.manager.dispatcher.local_images import LocalCopies, find_local_copies
 from stackd.manager.images.content_replicator import ContentReplicator, Hold
 from stackd.manager.images.push import ImagePushHandlers
 from stackd.manager.manager import Manager, ManagerDeps
@@ -291,7 +292,12 @@ async def run_manager(
         async def submit(report: Input) -> None:
             await manager.writer.submit(report)
 
-        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit)
+        async def find_copies(images: Sequence[str]) -> Mapping[str, LocalCopies]:
+            if are_lookups_disabled():
+                return {}
+            return await find_local_copies(manager.writer.view, manager.role.session, images)
+
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies)
         controllers = (source_controller.controller, tags.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         manager: Manager = Manager(

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import quote
 
@@ -20,7 +20,7 @@ from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
-from stackd.images.reference import parse_reference
+from stackd.images.reference import has_repository_of
 from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.manager.deploy.image_tags import REGISTRY_TIMEOUT_SECONDS
 from stackd.manager.images.registry_logins import login_for
@@ -37,6 +37,11 @@ _CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
 """The entry in the `DriverStatus` of a Docker Engine that uses the containerd image store."""
 
 
+def are_lookups_disabled() -> bool:
+    """Return True if this daemon must leave all tags unresolved."""
+    return os.environ.get(DISABLE_VARIABLE) == "never"
+
+
 class RegistryTagLookup:
     """Resolves image tags to digests. Nothing is cached, because a tag may just have been pushed.
     `open_blob` decrypts the registry logins stored in `view`.
@@ -49,7 +54,7 @@ class RegistryTagLookup:
 
     async def resolve(self, image: str) -> TagLookup:
         """Look up an image's tag. A failure is returned, not raised."""
-        if os.environ.get(DISABLE_VARIABLE) == "never":
+        if are_lookups_disabled():
             return TagLookup(image=image)
         try:
             if await self._is_local_image(image):
@@ -85,14 +90,14 @@ class RegistryTagLookup:
         """
         try:
             inspected = await engine.get(f"/images/{quote(image, safe='/:')}/json")
-            if not _has_repository_of(image, inspected.get("RepoDigests") or ()):
+            if not has_repository_of(image, inspected.get("RepoDigests") or ()):
                 return True
             if _CONTAINERD_STORE not in ((await engine.get("/info")).get("DriverStatus") or ()):
                 return False
         except Unavailable:
             return False
         pulls = (inspected.get("Identity") or {}).get("Pull") or ()
-        if _has_repository_of(image, (pull.get("Repository", "") for pull in pulls)):
+        if has_repository_of(image, (pull.get("Repository", "") for pull in pulls)):
             return False
         try:
             await self._registry_digest(f"{image}@{inspected['Id']}")  # in this store, the ID is the digest
@@ -104,17 +109,11 @@ class RegistryTagLookup:
         return False
 
 
-def _has_repository_of(image: str, names: Iterable[str]) -> bool:
-    """Return True if one of `names` is in the same registry and repository as `image`. Raises StackdError."""
-    wanted = parse_reference(image)[:2]
-    return any(parse_reference(name)[:2] == wanted for name in names if name)
-
-
 def _is_loaded(directory: Path, image: str) -> bool:
     from stackd.agent.executor.process.images import open_image_store
 
     found = open_image_store(directory).find(image) if directory.is_dir() else None
-    return found is not None and (found.is_loaded or not found.digest)  # an OCI archive has a digest too
+    return found is not None and not found.is_pulled
 
 
 async def _query_registry(image: str, login: RegistryLogin | None) -> str:

@@ -19,6 +19,7 @@ from stackd.engine.state.model import Node, Service
 from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
+from stackd.spec.image_pin import ImagePin, with_pin
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
 from stackd.spec.templating import uses_task_port
@@ -93,7 +94,7 @@ class TaskRequirements:
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
             side_files=any(contents_of(spec)),
-            newer_settings=SPEC_FEATURES.get(required_level(spec).level, ""),
+            newer_settings=SPEC_FEATURES.get(required_level(_without_local_ids(spec)).level, ""),
             assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
         )
 
@@ -204,3 +205,8 @@ class NodeInfo:
         """Remove a task that is about to be replaced from the node's task counts."""
         self.tasks_total -= 1
         self.tasks_of_service -= 1
+
+
+def _without_local_ids(spec: TaskSpec) -> TaskSpec:
+    """Return a spec without the IDs of its local image. They never name an older node, so such a node may drop them."""
+    return with_pin(spec, ImagePin(spec.container.digest))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
+from stackd.spec.image_pin import pin_of
 
 
 def has_untried_image(view: View, service: Service, task: Task) -> bool:
@@ -14,5 +15,8 @@ def has_untried_image(view: View, service: Service, task: Task) -> bool:
     if service.has_worked or outcome is None or outcome.has_converged:
         return False
     old = view.specs.get(previous.spec) if previous is not None and not previous.is_unproven else None
-    new = row.spec.container
-    return old is None or (old.spec.container.image, old.spec.container.digest) != (new.image, new.digest)
+    if old is None or old.spec.container.image != row.spec.container.image:
+        return True
+    if pin_of(row.spec).local_ids and not pin_of(old.spec):
+        return False  # the image may only have been recorded
+    return pin_of(old.spec).difference(pin_of(row.spec)) is not None

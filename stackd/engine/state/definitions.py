@@ -13,6 +13,7 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
+from stackd.spec.image_pin import pin_of, with_pin
 from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
 
 
@@ -24,7 +25,7 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     if service.spec == wanted.spec:
         return True
     stored, deployed = view.specs.get(service.spec), view.specs.get(wanted.spec)
-    if stored is None or deployed is None or stored.spec.container.digest != deployed.spec.container.digest:
+    if stored is None or deployed is None or pin_of(stored.spec) != pin_of(deployed.spec):
         return False
     return is_same_spec(stored.spec, deployed.spec)
 
@@ -85,11 +86,9 @@ def _fallbacks(view: View, stack: StackManifest) -> dict[str, ServiceManifest]:
 
 def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
     """Return True if deploying the definition `wanted` would give the task spec that the service already has, ignoring the
-    digest that its image tag was pinned to.
+    build that its image tag was pinned to.
     """
-    defined = as_defined(stored, wanted)
-    container = msgspec.structs.replace(defined.container, digest=wanted.container.digest)
-    return msgspec.structs.replace(defined, container=container) == wanted
+    return with_pin(as_defined(stored, wanted), pin_of(wanted)) == wanted
 
 
 def as_defined(stored: TaskSpec, wanted: TaskSpec) -> TaskSpec:

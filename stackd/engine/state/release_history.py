@@ -18,6 +18,7 @@ from stackd.engine.state.releases import Release, Served
 from stackd.engine.state.values import Owner, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
+from stackd.spec.image_pin import NO_PIN, pin_of, with_pin
 
 TARGETS_KEPT = 2
 """Number of earlier releases that worked which a stack keeps at any age and size."""
@@ -122,9 +123,9 @@ def definition_of(view: View, stack: StackManifest) -> str:
 
     def unpinned(service: ServiceManifest) -> ServiceManifest:
         row = view.specs.get(service.spec)
-        if row is None or not row.spec.container.digest:
+        if row is None or not pin_of(row.spec):
             return service
-        return replace(service, spec=spec_digest(replace(row.spec, container=replace(row.spec.container, digest=""))))
+        return replace(service, spec=spec_digest(with_pin(row.spec, NO_PIN)))
 
     return manifest_of(replace(stack, owner=Owner(), services=tuple(map(unpinned, stack.services)))).digest
 

@@ -62,10 +62,11 @@ from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
-from stackd.manager.deploy.image_tags import TagResolver, with_digest
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL
+from stackd.spec.image_pin import pin_of, with_pin
 from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings, TaskSpec
 from stackd.takeover import swarm_types
 
@@ -170,9 +171,9 @@ class DockerWrites:
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
                     wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.pin_spec(wanted.spec))
                 elif row is not None:
-                    wanted = replace(wanted, spec=with_digest(wanted.spec, row.spec.container.digest))
+                    wanted = replace(wanted, spec=with_pin(wanted.spec, pin_of(row.spec)))
                     if request.resolves_again:
-                        wanted = replace(wanted, spec=await self._tags.pin_again(wanted.spec))
+                        wanted = replace(wanted, spec=await self._tags.pin_again(wanted.spec, service.name))
                 if request.node and row is not None and row.spec.log is not None:
                     wanted = replace(wanted, spec=_with_default_log_driver(view, wanted.spec))
                 merged = _merged(view, service, wanted)
@@ -319,7 +320,7 @@ def _merged(view: View, service: Service, sent: ParsedService) -> ParsedService:
         raise unimplemented("renaming services is not supported")
     if sent.stack != shown.stack:
         raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
-    shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
+    shown = replace(shown, spec=with_pin(shown.spec, pin_of(row.spec)))
     spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(current.settings, shown.settings, sent.settings)
     if dict(settings.labels).get(SOCKET_LABEL) != dict(current.settings.labels).get(SOCKET_LABEL):
         spec = msgspec.structs.replace(spec, docker_socket="")

@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.api.control.service import UpdateRequest
 from stackd.base.errors import Refused
+from stackd.spec.image_pin import NO_PIN, with_pin
 from stackd.spec.stack import ServiceSettings, TaskSpec, UpdateOrder
 
 
@@ -14,9 +15,8 @@ def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
     spec, so that otherwise unchanged tasks are replaced too.
     """
     container = spec.container
-    if request.image is not None:
-        digest = container.digest if request.image == container.image else ""
-        container = msgspec.structs.replace(container, image=request.image, digest=digest)
+    if request.image is not None and request.image != container.image:
+        container = msgspec.structs.replace(with_pin(spec, NO_PIN).container, image=request.image)
     if request.env_add or request.env_remove:
         environment = {entry.partition("=")[0]: entry for entry in container.env}
         for name in request.env_remove:

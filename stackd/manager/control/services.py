@@ -176,7 +176,7 @@ class ServiceHandlers:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
         spec = changed_spec(row.spec, request)
         if request.image is not None and not request.as_written:
-            spec = await self._tags.pin_again(spec)
+            spec = await self._tags.pin_again(spec, service.name if spec == row.spec else "")
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
             return self._show.service(service)

@@ -1,4 +1,4 @@
-"""Resolution of image tags to digests.
+"""Resolution of image tags to builds: a registry's digest, or the IDs of an image that exists only on nodes.
 
 A tag is resolved when a service is created or changed, so that all its tasks run the same image and unrelated deployments do
 not replace them. The other services of its stack that name the tag move with it. With `pin_image`, it is resolved again only
@@ -27,10 +27,13 @@ from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.moved_tags import deployed_digest, on_earlier_push, reason_to_stay
+from stackd.manager.deploy.moved_tags import deployed_pin, is_unchanged, on_earlier_push, reason_to_stay
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_never_pulled
+from stackd.manager.dispatcher.local_images import LocalCopies
 from stackd.manager.views.image_lookups import submitted_specs
 from stackd.spec.digest import spec_digest
+from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of, with_pin
 from stackd.spec.stack import CONTAINER, TaskSpec
 
 log = logging.getLogger(__name__)
@@ -49,14 +52,15 @@ PASSES_PER_CHECK = 360
 """Number of those intervals between checks for newer images, which makes six hours."""
 
 LookUp = Callable[[str], Awaitable[TagLookup]]
+FindCopies = Callable[[Sequence[str]], Awaitable[Mapping[str, LocalCopies]]]
 Submit = Callable[[ReportTagLookups], Awaitable[object]]
 
-FixedDigest = Callable[[str, str, str], str]
-"""Returns the digest that a deployment must use for a stack's service and its image, or "" if it may resolve the tag."""
+FixedDigest = Callable[[str, str, str], ImagePin]
+"""Returns the build that a deployment must use for a stack's service and its image, or NO_PIN if it may resolve the tag."""
 
 
-def no_fixed_digest(stack: str, service: str, image: str) -> str:
-    return ""
+def no_fixed_digest(stack: str, service: str, image: str) -> ImagePin:
+    return NO_PIN
 
 
 async def resolve_nothing(image: str) -> TagLookup:
@@ -65,16 +69,24 @@ async def resolve_nothing(image: str) -> TagLookup:
 
 class TagResolver:
     """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag in its registry, and
-    never raises. `submit` stores the failed lookups.
+    never raises. `submit` stores the failed lookups, and `find_copies` asks the nodes for their own images.
     """
 
-    def __init__(self, view: Callable[[], View], ask: LookUp = resolve_nothing, submit: Submit | None = None) -> None:
+    def __init__(
+        self,
+        view: Callable[[], View],
+        ask: LookUp = resolve_nothing,
+        submit: Submit | None = None,
+        find_copies: FindCopies | None = None,
+    ) -> None:
         self._get_view = view
         self._resolve = ask
         self._submit = submit
         self._passes = itertools.count()
-        self._latest: dict[str, str] = {}
-        """The digest that each tag had when it was last looked up."""
+        self._find_copies = find_copies
+        self._latest: dict[str, TagLookup] = {}
+        """The last lookup of each tag that has found a digest or a local image."""
+        self._latest_copies: dict[str, LocalCopies] = {}
         self.controller = Controller("image-tags", self.check_for_updates, (), RETRY_SECONDS, delay_seconds=RETRY_SECONDS)
 
     # Pinning digests at deployment
@@ -106,37 +118,45 @@ class TagResolver:
         view = self._get_view()
         kept = _kept_digests(view, prepared)
         stacks = list(_tagged_services(view, prepared))
-        tagged = [one for services in stacks for one in services]
-        for one in tagged:
+        tagged = [service for services in stacks for service in services]
+        for service in tagged:
             if refresh:
-                kept.pop(one.key, None)
-            if (digest := fixed(*one.key, one.image)) and not (one.manifest.settings.pin_image and kept.get(one.key)):
-                kept[one.key] = digest
-        unresolved = [one for one in tagged if one.key not in kept]
-        deployed = {one.image for one in tagged if one.deployed}
-        found = await self._resolve_all(one.image for one in unresolved if one.image in deployed or not only_deployed)
-        digests = kept | {one.key: _next_digest(found.get(one.image), one.deployed) for one in unresolved}
+                kept.pop(service.key, None)
+            pin = fixed(*service.key, service.image)
+            if pin and not (service.manifest.settings.pin_image and kept.get(service.key)):
+                kept[service.key] = pin
+        unresolved = [service for service in tagged if service.key not in kept]
+        deployed = {service.image for service in tagged if service.deployed}
+        asked = [service.spec for service in unresolved if service.image in deployed or not only_deployed]
+        builds = await self._find_builds(asked)
+        pins = kept | {service.key: service.next_pin(builds) for service in unresolved}
         for services in stacks:
-            digests |= _moved_along([one for one in services if not fixed(*one.key, one.image)], kept, found)
-        pinned = _with_digests(prepared, digests)
-        return msgspec.structs.replace(pinned, lookups=tuple(found.values())) if found else pinned
+            pins |= _moved_along([service for service in services if not fixed(*service.key, service.image)], kept, builds)
+        pinned = _with_digests(prepared, pins)
+        return msgspec.structs.replace(pinned, lookups=tuple(builds.lookups.values())) if builds.lookups else pinned
 
     async def find_outdated(self, pinned: PreparedStacks) -> dict[str, str]:
         """Return the image of each service that would keep its build although its tag has moved, by full service name."""
-        view, asked = self._get_view(), {one.image: one for one in pinned.lookups}
-        tagged = (one for services in _tagged_services(view, pinned) for one in services)
-        staying = [one for one in tagged if one.deployed and one.deployed == one.spec.container.digest]
-        found = asked | await self._resolve_all(one.image for one in staying if one.image not in asked)
-        self._latest |= {image: one.digest for image, one in found.items() if one.digest}
-        moved = (one for one in staying if _next_digest(found[one.image], one.deployed) != one.deployed)
-        return {view.full_service_name(*one.key): one.image for one in moved} | on_earlier_push(self._get_view(), pinned)
+        tagged = [service for services in _tagged_services(self._get_view(), pinned) for service in services]
+        staying = [service for service in tagged if service.is_staying]
+        known = {lookup.image: lookup for lookup in pinned.lookups}
+        without_pin = {service.image for service in staying} - {service.image for service in staying if service.deployed}
+        for image in without_pin:  # there is nothing to compare a registry's digest with, so only the nodes are asked
+            known.setdefault(image, TagLookup(image=image))
+        builds = await self._find_builds([service.spec for service in staying], known)
+        self._remember(builds.lookups.values())
+        moved = (service for service in staying if builds.has_moved(service.name, service.spec, service.deployed))
+        return {service.name: service.image for service in moved} | on_earlier_push(self._get_view(), pinned)
 
-    async def pin_again(self, spec: TaskSpec) -> TaskSpec:
-        """Return a task spec with its image tag resolved again. If the lookup fails, the spec keeps its digest."""
-        image = spec.container.image
-        found = await self._resolve_all([image]) if _has_tag(self._get_view(), spec) else {}
-        await self.record(found.values())
-        return with_digest(spec, _next_digest(found.get(image), spec.container.digest))
+    async def pin_again(self, spec: TaskSpec, service: str = "") -> TaskSpec:
+        """Return a task spec with its image tag resolved again. If the lookup fails, the spec keeps its build. If it is
+        an existing `service`'s, a local image that hasn't moved isn't recorded again.
+        """
+        builds = await self._find_builds([spec] if _has_tag(self._get_view(), spec) else [])
+        await self.record(builds.lookups.values())
+        if service:
+            return with_pin(spec, builds.refreshed_pin(service, spec, pin_of(spec)))
+        return with_pin(spec, builds.next_pin(spec, pin_of(spec)))
 
     async def digest(self, image: str) -> str:
         """Return an image's current digest, or "" if it cannot be resolved."""
@@ -149,9 +169,32 @@ class TagResolver:
         images for the tag are still detected.
         """
         name, at, digest = spec.container.image.partition("@")
-        if at and _has_tag(self._get_view(), _with_image(spec, name)) and await self.digest(name) == digest:
-            return with_digest(_with_image(spec, name), digest)
-        return await self.pin_again(with_digest(spec, ""))
+        is_resolved = at and not is_never_pulled(spec) and _has_tag(self._get_view(), _with_image(spec, name))
+        if is_resolved and await self.digest(name) == digest:
+            return with_pin(_with_image(spec, name), ImagePin(digest))
+        return await self.pin_again(with_pin(spec, NO_PIN))
+
+    async def _find_builds(self, specs: Sequence[TaskSpec], known: Mapping[str, TagLookup] | None = None) -> TagBuilds:
+        """Look up the tags of `specs`, except those that are `known`, and ask the nodes for those that have no digest."""
+        lookups = dict(known or {})
+        pulled = [spec.container.image for spec in specs if not is_never_pulled(spec)]
+        lookups |= await self._resolve_all(image for image in pulled if image not in lookups)
+        local = {spec.container.image for spec in specs if is_never_pulled(spec) or not lookups[spec.container.image].digest}
+        return TagBuilds(lookups, await self._ask_nodes(local), self._node_ids())
+
+    async def _ask_nodes(self, images: Collection[str]) -> Mapping[str, LocalCopies]:
+        cluster = self._get_view().cluster
+        if not images or self._find_copies is None or cluster is None or cluster.feature_level < LOCAL_IDS_LEVEL:
+            return {}
+        copies = await self._find_copies(sorted(images))
+        self._latest_copies |= copies
+        return copies
+
+    def _node_ids(self) -> set[str]:
+        return {status.id for status in self._get_view().node_statuses.values()}
+
+    def _remember(self, lookups: Iterable[TagLookup]) -> None:
+        self._latest |= {lookup.image: lookup for lookup in lookups if lookup.digest or lookup.is_local}
 
     async def _resolve_all(self, images: Iterable[str]) -> dict[str, TagLookup]:
         """Look up image tags concurrently, for at most REGISTRY_TIMEOUT_SECONDS."""
@@ -165,7 +208,7 @@ class TagResolver:
 
     async def record(self, lookups: Collection[TagLookup]) -> None:
         """Remember the lookups of a deployment, so that `stackd status` shows those that have failed."""
-        self._latest |= {one.image: one.digest for one in lookups if one.digest}
+        self._remember(lookups)
         cluster, failed = self._get_view().cluster, self._failed()
         broken = {one.image for one in cluster.failed_lookups if one.has_broken_credentials} if cluster is not None else set()
         news = tuple(
@@ -190,68 +233,99 @@ class TagResolver:
         is_full, failed = next(self._passes) % PASSES_PER_CHECK == 0, self._failed()
         used = {spec.container.image for _, spec in submitted_specs(self._get_view())} if failed or is_full else set()
         await self.record([TagLookup(image=image) for image in sorted(failed.keys() - used)])
-        pinned = {spec.container.image for _, spec in self._pinned()} if is_full else set()
+        specs = [spec for _, spec in self._pinned()] if is_full else []
+        pinned = {spec.container.image for spec in specs if spec.container.digest}
         if is_full:
-            self._latest = {image: digest for image, digest in self._latest.items() if image in used}
+            self._latest = {image: lookup for image, lookup in self._latest.items() if image in used}
+            self._latest_copies = {image: copies for image, copies in self._latest_copies.items() if image in used}
+            builds = await self._find_builds([spec for spec in specs if spec.container.local_ids])
+            self._remember(builds.lookups.values())
         for image in sorted(pinned | (failed.keys() & used)):
             lookup = await self._resolve(image)
             if image in failed or lookup.digest or lookup.is_denied:
                 await self.record([lookup])
 
     def newer(self) -> Mapping[str, tuple[str, ...]]:
-        """Return the images that have a newer digest, each with the services that still run the old one."""
+        """Return the images that have a newer build, each with the services that still run the old one."""
+        unknown = {image: TagLookup(image=image) for image in self._latest_copies}
+        builds = TagBuilds(unknown | self._latest, self._latest_copies, self._node_ids())
         found: dict[str, tuple[str, ...]] = {}
         for service, spec in self._pinned():
             image = spec.container.image
-            if self._latest.get(image, spec.container.digest) != spec.container.digest:
+            if builds.has_moved(service.name, spec, pin_of(spec)):
                 found[image] = (*found.get(image, ()), service.name)
         return found
 
     def _pinned(self) -> list[tuple[Service, TaskSpec]]:
-        found = [(service, spec) for service, spec in submitted_specs(self._get_view()) if spec.container.digest]
+        view = self._get_view()
+        found = [
+            (service, spec)
+            for service, spec in submitted_specs(view)
+            if spec.container.digest or (spec.container.local_ids and _has_tag(view, spec))
+        ]
         return sorted(found, key=lambda one: one[0].name)
 
 
 class _Tagged(NamedTuple):
-    """A service to deploy whose image has a mutable tag. `key` is (stack, service), and `deployed` its current digest."""
+    """A service to deploy whose image has a mutable tag. `key` is (stack, service), `name` its full name, and `deployed` its
+    current build. `is_unchanged` means that its spec differs at most in the build.
+    """
 
     key: tuple[str, str]
+    name: str
     manifest: ServiceManifest
     spec: TaskSpec
-    deployed: str
+    deployed: ImagePin
+    is_unchanged: bool
 
     @property
     def image(self) -> str:
         return self.spec.container.image
+
+    @property
+    def is_staying(self) -> bool:
+        """Return True if the spec, once it is pinned, leaves the service on its build."""
+        return self.deployed == pin_of(self.spec) and (self.is_unchanged or bool(self.deployed))
+
+    def next_pin(self, builds: TagBuilds) -> ImagePin:
+        if self.is_unchanged:
+            return builds.refreshed_pin(self.name, self.spec, self.deployed)
+        return builds.next_pin(self.spec, self.deployed)
 
 
 def _tagged_services(view: View, prepared: PreparedStacks) -> Iterator[list[_Tagged]]:
     """Yield the services with mutable tags, stack by stack."""
     specs = {row.digest: row.spec for row in prepared.specs}
     for stack in prepared.manifests:
-        yield [
-            _Tagged((stack.name, one.name), one, spec, deployed_digest(view, stack, one, spec))
-            for one in stack.services
-            if _has_tag(view, spec := specs[one.spec])
-        ]
+        tagged = []
+        for service in stack.services:
+            spec = specs[service.spec]
+            if _has_tag(view, spec):
+                name = view.full_service_name(stack.name, service.name)
+                deployed = deployed_pin(view, stack, service, spec)
+                tagged.append(
+                    _Tagged((stack.name, service.name), name, service, spec, deployed, is_unchanged(view, name, spec))
+                )
+        yield tagged
 
 
 def _moved_along(
-    services: Sequence[_Tagged], kept: Collection[tuple[str, str]], found: Mapping[str, TagLookup]
-) -> dict[tuple[str, str], str]:
-    """Return new digests for the unchanged services of a stack whose tag another of its services has just resolved. Otherwise
+    services: Sequence[_Tagged], kept: Collection[tuple[str, str]], builds: TagBuilds
+) -> dict[tuple[str, str], ImagePin]:
+    """Return new builds for the unchanged services of a stack whose tag another of its services has just resolved. Otherwise
     an application would get a new build without its migration. A tag that was never resolved isn't known to have moved.
     """
-    fresh = {one.image: found[one.image].digest for one in services if one.key not in kept and one.image in found}
-    moved = {one.image for one in services if fresh.get(one.image) and one.deployed not in ("", fresh[one.image])}
-    return {one.key: fresh[one.image] for one in services if one.image in moved and not reason_to_stay(one.manifest, one.spec)}
-
-
-def _next_digest(lookup: TagLookup | None, deployed: str) -> str:
-    """Return the digest to pin: none for a local image, and the `deployed` one if the tag is unresolved."""
-    if lookup is None:
-        return deployed
-    return "" if lookup.is_local else lookup.digest or deployed
+    fresh = {service.image for service in services if service.key not in kept and builds.next_pin(service.spec, NO_PIN)}
+    moved = {
+        service.image
+        for service in services
+        if service.image in fresh and builds.has_moved(service.name, service.spec, service.deployed)
+    }
+    return {
+        service.key: service.next_pin(builds)
+        for service in services
+        if service.image in moved and not reason_to_stay(service.manifest, service.spec)
+    }
 
 
 def _timed_out(image: str) -> TagLookup:
@@ -265,9 +339,9 @@ def pin_unchanged(view: View, prepared: PreparedStacks) -> PreparedStacks | None
     return _with_digests(prepared, kept) if len(kept) == sum(len(stack.services) for stack in prepared.manifests) else None
 
 
-def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
+def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str], ImagePin]:
     """Return the image digests that this deployment keeps, by stack and service name: those of unchanged services, possibly
-    "", and those of services with `pin_image` whose tag is unchanged.
+    NO_PIN, and those of services with `pin_image` whose tag is unchanged.
     """
     specs = {row.digest: row.spec for row in prepared.specs}
     kept = {}
@@ -276,18 +350,18 @@ def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str],
             service, spec = view.service_named(f"{stack.name}_{one.name}"), specs[one.spec]
             row = view.specs.get(service.submitted.spec) if service is not None else None
             if row is not None and (row.digest == one.spec or is_same_spec(row.spec, spec)):
-                kept[stack.name, one.name] = row.spec.container.digest
-            elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_digest(view, stack, one, spec)):
+                kept[stack.name, one.name] = pin_of(row.spec)
+            elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_pin(view, stack, one, spec)):
                 kept[stack.name, one.name] = known
     return kept
 
 
 def _has_tag(view: View, spec: TaskSpec) -> bool:
-    """Return True if nodes would pull the image by a mutable tag."""
+    """Return True if nodes would find the image by a mutable tag."""
     image, cluster = spec.container.image, view.cluster
     if cluster is None or cluster.feature_level < LEVEL or "@" in image or image.startswith("sha256:"):
         return False
-    if spec.container.pull_policy not in ("", "missing"):  # other pull policies control updates themselves
+    if spec.container.pull_policy not in ("", "missing", "never"):  # other pull policies control updates themselves
         return False
     may_default_to_image = not spec.executor and not (has_command(spec) and HOST in cluster.allowed)
     runs_images = (
@@ -302,13 +376,7 @@ def _with_image(spec: TaskSpec, image: str) -> TaskSpec:
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, image=image))
 
 
-def with_digest(spec: TaskSpec, digest: str) -> TaskSpec:
-    if spec.container.digest == digest:
-        return spec
-    return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, digest=digest))
-
-
-def _with_digests(prepared: PreparedStacks, digests: Mapping[tuple[str, str], str]) -> PreparedStacks:
+def _with_digests(prepared: PreparedStacks, digests: Mapping[tuple[str, str], ImagePin]) -> PreparedStacks:
     """Return the stacks with these image digests pinned, or `prepared` itself if there are none. Keys are (stack, service)."""
     if not any(digests.values()):
         return prepared
@@ -317,8 +385,8 @@ def _with_digests(prepared: PreparedStacks, digests: Mapping[tuple[str, str], st
 
     def pinned(stack: StackManifest, one: ServiceManifest) -> ServiceManifest:
         row = specs[one.spec]
-        if digest := digests.get((stack.name, one.name), ""):
-            spec = with_digest(row.spec, digest)
+        if pin := digests.get((stack.name, one.name)):
+            spec = with_pin(row.spec, pin)
             row = SpecRow(digest=spec_digest(spec), spec=spec)
         used[row.digest] = row
         return one if row.digest == one.spec else msgspec.structs.replace(one, spec=row.digest)

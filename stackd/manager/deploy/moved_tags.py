@@ -15,13 +15,14 @@ from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of
 from stackd.spec.stack import MountType, TaskSpec
 
 _SHORT_DIGEST = len("sha256:") + 12
 
 
 class MovedTag(NamedTuple):
-    """A service whose image tag is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
+    """A service whose image tag is unchanged, but would run the build `after` instead of `before`. `after` is "" if each node
     would look up the tag by itself. `before` is "" for an image that was pushed to the cluster, which has no digest. `volumes`
     are the service's persistent volumes. `is_unchanged` means that only the image changes.
     """
@@ -54,18 +55,21 @@ def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
     for stack in prepared.manifests:
         for one in stack.services:
             spec = specs[one.spec]
-            before, after = deployed_digest(view, stack, one, spec), spec.container.digest
-            if (before and before != after) or _was_pushed_again(view, stack, one, spec):
+            deployed = deployed_pin(view, stack, one, spec)
+            builds = deployed.difference(pin_of(spec)) if deployed else None
+            if builds is not None or _was_pushed_again(view, stack, one, spec):
+                before, after = builds or ("", "")
                 name = view.full_service_name(stack.name, one.name)
                 found.append(
                     MovedTag(
-                        name, spec.container.image, before, after, persistent_volumes(spec), _is_unchanged(view, name, spec)
+                        name, spec.container.image, before, after, persistent_volumes(spec), is_unchanged(view, name, spec)
                     )
                 )
     return found
 
 
-def _is_unchanged(view: View, name: str, spec: TaskSpec) -> bool:
+def is_unchanged(view: View, name: str, spec: TaskSpec) -> bool:
+    """Return True if the service `name` has this spec already, apart from its build."""
     service = view.service_named(name)
     row = view.specs.get(service.submitted.spec) if service is not None else None
     return row is not None and is_same_spec(row.spec, spec)
@@ -86,18 +90,20 @@ def left_behind_warnings(view: View, prepared: PreparedStacks, moved: Container[
     specs = {row.digest: row.spec for row in prepared.specs}
     for stack in prepared.manifests:
         services = {view.full_service_name(stack.name, one.name): (one, specs[one.spec]) for one in stack.services}
-        new = {name for name, (_, spec) in services.items() if spec.container.digest and view.service_named(name) is None}
-        builds = {
-            spec.container.image: spec.container.digest for name, (_, spec) in services.items() if name in moved or name in new
-        }
+        new = {name for name, (_, spec) in services.items() if pin_of(spec) and view.service_named(name) is None}
+        builds = {spec.container.image: pin_of(spec) for name, (_, spec) in services.items() if name in moved or name in new}
         for name, (one, spec) in services.items():
-            image, digest = spec.container.image, spec.container.digest
-            if name not in moved and image in builds and not (digest and digest == builds[image]):
+            image = spec.container.image
+            if name not in moved and image in builds and not _is_same_build(pin_of(spec), builds[image]):
                 why = reason_to_stay(one, spec) or "the builds have no digests to compare"
                 yield WarningView(
                     message=f"{name} keeps its build of {image} while other services of {stack.name} get a new one: {why}",
                     hint="give each build its own tag, with `stackd image set`",
                 )
+
+
+def _is_same_build(pin: ImagePin, other: ImagePin) -> bool:
+    return bool(pin) and pin.difference(other) is None
 
 
 def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> bool:
@@ -119,7 +125,7 @@ def on_earlier_push(view: View, prepared: PreparedStacks) -> dict[str, str]:
     return {
         name: spec.container.image
         for name, spec in wanted.items()
-        if (service := view.service_named(name)) is not None and not service.is_triggered and _is_unchanged(view, name, spec)
+        if (service := view.service_named(name)) is not None and not service.is_triggered and is_unchanged(view, name, spec)
         if _predates_push(view, service, spec.container.image)
     }
 
@@ -144,10 +150,10 @@ def _predates_push(view: View, service: Service, image: str) -> bool:
     return any(is_live(task) and task.created_at < at for task in view.each_task_of_service(service.id))
 
 
-def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> str:
-    """Return the image digest that a service runs now, or "" if it has none or if its new `spec` names another tag.
+def deployed_pin(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> ImagePin:
+    """Return the build that a service runs now, or NO_PIN if it has none or if its new `spec` names another tag.
 
-    A new service may be a renamed one. It has the digest of a service with the same tag that uses one of its volumes, or that
+    A new service may be a renamed one. It has the build of a service with the same tag that uses one of its volumes, or that
     leaves its stack.
     """
     if (service := view.service_named(f"{stack.name}_{one.name}")) is not None:
@@ -158,8 +164,8 @@ def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec
         staying = {f"{stack.name}_{other.name}" for other in stack.services}
         candidates = [user for held in holders if (user := view.service_named(held.service)) is not None]
         candidates += [row for row in view.services_of_stack(stack.name) if row.name not in staying and not row.removing]
-    containers = (row.spec.container for other in candidates if (row := view.specs.get(other.submitted.spec)) is not None)
-    return next((known.digest for known in containers if known.image == spec.container.image), "")
+    specs = (row.spec for other in candidates if (row := view.specs.get(other.submitted.spec)) is not None)
+    return next((pin_of(known) for known in specs if known.container.image == spec.container.image), NO_PIN)
 
 
 def moved_tag_warnings(moved: Iterable[MovedTag]) -> Iterator[WarningView]:

@@ -20,7 +20,7 @@ from stackd.engine.state.release_history import needed_releases, release_histori
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.images.reference import normalize_image_name
+from stackd.images.reference import kept_name, normalize_image_name
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 
@@ -67,8 +67,13 @@ def _rollback_targets(view: View) -> Iterator[ManifestDigest]:
 
 
 def _image_names(view: View, specs: Iterable[SpecDigest]) -> set[str]:
-    containers = (row.spec.container for row in map(view.specs.get, specs) if row is not None)
-    return {name for container in containers for name in _names_of(container.image, container.digest)}
+    names: set[str] = set()
+    for row in filter(None, map(view.specs.get, specs)):
+        container = row.spec.container
+        names.update(_names_of(container.image, container.digest))
+        for _, image_id in container.local_ids:
+            names.update((image_id, kept_name(image_id)))
+    return names
 
 
 @lru_cache(16_384)

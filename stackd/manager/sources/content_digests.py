@@ -13,7 +13,8 @@ from stackd.spec.load import LoadedStack
 
 def stack_digest(stack: LoadedStack, sealer: SecretSealer, images: FixedDigest = no_fixed_digest) -> str:
     """Hash a stack with all files that it refers to, and with the digests that a promotion dictates for its `images`."""
-    fixed = [images(stack.spec.name, one.name, one.task.container.image) for one in stack.spec.services]
+    pins = [images(stack.spec.name, service.name, service.task.container.image) for service in stack.spec.services]
+    fixed = [pin.local_ids or pin.digest for pin in pins]
     return sealer.secret_digest(b"stack" + encode_for_digest((stack.file, stack.spec, fixed)))
 
 

@@ -20,6 +20,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import FixedDigest, no_fixed_digest
+from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of
 
 CHECK_SECONDS = 1.0
 """Interval between checks of the cluster state for a newly promoted commit."""
@@ -115,9 +116,9 @@ def promoted_digests(writer: Writer, name: str, commit: str, *, keeps_own: bool 
     in_stack = {(stack, image): digest for (stack, _, image), digest in sorted(by_service.items()) if digest}
     kept = _digests(view, _deployed_by(own) if own is not None and own.label == commit else (), source.suffix)
 
-    def digest_of(stack: str, service: str, image: str) -> str:
+    def digest_of(stack: str, service: str, image: str) -> ImagePin:
         key = (stack.removesuffix(source.suffix), service, image)
-        similar = in_stack.get((key[0], image), "") if is_by_stack else by_image.get(image, "")
+        similar = in_stack.get((key[0], image), NO_PIN) if is_by_stack else by_image.get(image, NO_PIN)
         return kept[key] if key in kept else by_service.get(key) or similar
 
     return digest_of
@@ -131,11 +132,11 @@ def _deployed_by(revision: Revision | None) -> list[ManifestDigest]:
     return [digest for name, digest in zip(revision.stacks, revision.manifests, strict=False) if name not in others]
 
 
-def _digests(view: View, manifests: Iterable[ManifestDigest], suffix: str) -> dict[tuple[str, str, str], str]:
+def _digests(view: View, manifests: Iterable[ManifestDigest], suffix: str) -> dict[tuple[str, str, str], ImagePin]:
     """Return the image digests in stored definitions, by stack name without `suffix`, service and image."""
     stacks = (row.stack for row in filter(None, map(view.manifests.get, manifests)))
     return {
-        (stack.name.removesuffix(suffix), service.name, row.spec.container.image): row.spec.container.digest
+        (stack.name.removesuffix(suffix), service.name, row.spec.container.image): pin_of(row.spec)
         for stack in stacks
         for service in stack.services
         if (row := view.specs.get(service.spec)) is not None

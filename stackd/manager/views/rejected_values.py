@@ -78,8 +78,8 @@ def _leaves(field: str, value: Any) -> Iterator[tuple[str, str]]:
     elif field == "container.env":
         for variable in value:
             yield f"environment.{variable.partition('=')[0]}", variable
-    elif field == "container.digest":
-        yield "image", value
+    elif field == "container.digest" or field.startswith("container.local_ids"):
+        yield "image", str(value)
     elif isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
         for entry in value:
             yield file_key(field), repr(entry)

@@ -145,6 +145,7 @@ class ContainerSpec(Record):
     - `platform`: `os/arch[/variant]`.
     - `pull_policy`: a Compose pull policy.
     - `digest`: the digest that the image tag resolved to when the service was last defined, or "" if unknown.
+    - `local_ids`: in place of a digest, for an image that no registry has, its ID on each node that had it, by node ID.
     - `host_namespaces`: those of HOST_NAMESPACES that the task shares with its node.
     - `cpu_rt_period`, `cpu_rt_runtime`: in microseconds.
     - `attached`: the client of `stackd run` is connected to the standard streams before the start, and can close stdin.
@@ -200,3 +201,4 @@ class ContainerSpec(Record):
     domainname: Annotated[str, since(6)] = ""
     attached: Annotated[bool, since(6)] = False
     cgroup_parent: Annotated[str, since(7)] = ""
+    local_ids: Annotated[Pairs, since(9)] = ()

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, LogLine
+from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, LocalImagesReport, LogLine
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
@@ -38,6 +38,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.staging import deploy, prepare
 from stackd.manager.dispatcher.exec_streams import ExecStreams
+from stackd.manager.dispatcher.local_images import LocalCopies, copies_of
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import VirtualClock, run
@@ -197,6 +198,8 @@ class LiveManager:
         """The tags whose lookup fails, each with `missing`, `denied` or `unreachable`."""
         self.local_images: set[str] = set()
         """The image tags that were built on the manager's node."""
+        self.node_images: dict[NodeId, LocalImagesReport] = {}
+        """What each node answers when it is asked for its own images."""
         self._threads = threads
         self.clock = VirtualClock()
         self.writer: Writer
@@ -218,7 +221,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else at_once,
-            tags=TagResolver(lambda: self.view, self._ask, self.writer.submit),
+            tags=TagResolver(lambda: self.view, self._ask, self.writer.submit, self._find_copies),
         )
         self.handlers = control.handlers
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
@@ -250,6 +253,9 @@ class LiveManager:
         if error := self.registry_errors.get(image):
             return TagLookup(image=image, code=f"image.registry.{error}", message=error)
         return TagLookup(image=image, digest=self.registry.get(image, ""))
+
+    async def _find_copies(self, tags: Sequence[str]) -> dict[str, LocalCopies]:
+        return {tag: copies_of(self.view, tag, self.node_images) for tag in tags}
 
     async def _idle(self) -> None:
         """Return at once, because the fake node has nothing to clean up."""

@@ -122,6 +122,8 @@ class ContainerCreation:
 
     async def _create_with_image(self, spec: ContainerSpec, body: Body) -> None:
         """Create the container, pulling its image if it is missing or the pull policy requires it."""
+        spec = await self._host.images.with_recorded_image(spec, self._context.assignment.node_id)
+        body = {**body, "Image": spec.image}
         with translate_errors("agent.docker.image"):
             await self._host.images.before_create(spec)
         missing = await self._create_unless_missing(spec, body)

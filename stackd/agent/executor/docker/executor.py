@@ -92,7 +92,7 @@ class DockerExecutor:
             watch=watch,
             limits=CgroupLimits(self._engine, watch),
             files=ContainerFiles(state_dir / "configs", memory_directory(data_id), lambda: self._engine.root_owner),
-            images=DockerImages(self._engine, DockerLogins(data_id), state_dir / "images.json"),
+            images=DockerImages(self._engine, DockerLogins(data_id), state_dir / "images.json", data_id),
             log_defaults=EngineLogDefaults(self._engine, data_id),
             networks=BridgeNetworks(self._engine, data_id, self.adoption.network_users),
             adoption=self.adoption,

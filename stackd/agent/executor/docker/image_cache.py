@@ -24,7 +24,7 @@ from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError
-from stackd.images.reference import normalize_image_name
+from stackd.images.reference import KEPT_REPOSITORY, normalize_image_name
 from stackd.util.files import write_atomic
 
 T = TypeVar("T")
@@ -174,6 +174,7 @@ def _parse_listed(entry: Body) -> _Listed:
     pull skipped a layer, because another image had it already.
     """
     names = _normalized((*(entry.get("RepoTags") or ()), *(entry.get("RepoDigests") or ())))
+    names = frozenset(name for name in names if not name.startswith(f"{KEPT_REPOSITORY}/"))
     bare = {name for name in names if name.startswith("sha256:")}
     tags = frozenset(name for name in names - bare if "@" not in name)
     completed = _normalized(f"{tag}@{digest}" for tag in tags for digest in bare)

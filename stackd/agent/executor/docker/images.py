@@ -9,14 +9,18 @@ import tempfile
 from concurrent.futures import Future
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.image_cache import DockerImageCache
+from stackd.agent.executor.docker.local_images import DockerLocalImages
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.agent.messages import LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import parse_platform
@@ -28,7 +32,7 @@ log = logging.getLogger(__name__)
 class DockerImages:
     """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
 
-    def __init__(self, engine: DockerEngine, logins: DockerLogins, list_file: Path) -> None:
+    def __init__(self, engine: DockerEngine, logins: DockerLogins, list_file: Path, data_id: str) -> None:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
@@ -38,7 +42,8 @@ class DockerImages:
         """
         self._pulls = ImagePulls(self._start_pull, logins.find)
         self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
-        self.collector = ImageCollector(self._cache)
+        self._local = DockerLocalImages(engine, data_id)
+        self.collector = ImageCollector(self._cache, self._local.keep_only)
         self.added = self._cache.added
 
     def _start_pull(self, image: str, platform: str) -> Future[None]:
@@ -47,6 +52,18 @@ class DockerImages:
                 await asyncio.wrap_future(self._engine.pull(image, platform, self.logins.credentials(image)))
 
         return asyncio.run_coroutine_threadsafe(pull(), asyncio.get_running_loop())
+
+    async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
+        return await self._local.find(request)
+
+    async def with_recorded_image(self, spec: ContainerSpec, node_id: str) -> ContainerSpec:
+        """Return a spec that names the local image which its release has recorded for this node. A later push to the cluster
+        takes precedence. Raises TaskFault.
+        """
+        image_id = dict(spec.local_ids).get(node_id)
+        if image_id is None or self.pushed.find(spec.image) is not None:
+            return spec
+        return replace(spec, image=await self._local.use(spec.image, image_id))
 
     async def before_create(self, spec: ContainerSpec) -> None:
         """Fetch a container's image before it is created: load it if a user uploaded it directly to the cluster, or pull it if

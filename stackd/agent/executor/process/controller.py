@@ -132,7 +132,8 @@ class ProcessController:
         if rootless:
             context = with_host_network(context, image_support_error(self._host.state_dir))
         check_supported(context, node, isolated=self._host.isolated or rootless, has_assigned_port=bool(assigned_port))
-        image = await self._host.images.get(context.spec.container) if runs_image(context.spec) else None
+        node_id = context.assignment.node_id
+        image = await self._host.images.get(context.spec.container, node_id) if runs_image(context.spec) else None
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))
             self._set_container_spec(context.spec.container)

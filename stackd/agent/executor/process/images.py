@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections.abc import Set
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from stackd.agent.executor.process.image_cache import ProcessImageCache
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.agent.messages import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogins
@@ -40,12 +42,12 @@ class ProcessImages:
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
         self._pulls = ImagePulls(self._start_pull, self.logins.find)
-        self.collector = ImageCollector(ProcessImageCache(self.store, self.logins, self.pushed))
+        self.collector = ImageCollector(ProcessImageCache(self.store, self.logins, self.pushed), self._keep_only)
 
-    async def get(self, container: ContainerSpec) -> Image:
+    async def get(self, container: ContainerSpec, node_id: str = "") -> Image:
         """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
         try:
-            image = await asyncio.to_thread(self.store.find, container.image)
+            image = await asyncio.to_thread(self._find, container, node_id)
             is_due = self._pulls.is_due(container)
             if (pushed := self.pushed.find(container.image)) is not None:
                 image = await self._load(pushed)
@@ -59,6 +61,34 @@ class ProcessImages:
             text = f"this node has no image {container.image}, and pulling it is not allowed"
             raise TaskFault("agent.process.image", text, hint="run `stackd image load` on the node to import the image")
         return image
+
+    def _find(self, container: ContainerSpec, node_id: str) -> Image | None:
+        """Return the local image that the release has recorded for this node, or else the one with the spec's name."""
+        if (image_id := dict(container.local_ids).get(node_id)) is not None:
+            if (recorded := self.store.keep(image_id.removeprefix("sha256:"))) is not None:
+                return recorded
+            log.warning(
+                "the recorded image is gone, using the local image with this tag: image=%s id=%s", container.image, image_id
+            )
+        return self.store.find(container.image)
+
+    async def _keep_only(self, image_ids: Set[str]) -> None:
+        await asyncio.to_thread(self.store.keep_only, {image_id.removeprefix("sha256:") for image_id in image_ids})
+
+    async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
+        def read() -> LocalImagesReport:
+            tagged = {tag: self.store.find(tag) for tag in request.tags}
+            claimed = {task: self.claimed(self._state_dir / "tasks" / task) for task in request.tasks}
+            return LocalImagesReport(
+                images=tuple(
+                    LocalImage(tag=tag, id=f"sha256:{image.id}", is_pulled=image.is_pulled)
+                    for tag, image in tagged.items()
+                    if image
+                ),
+                task_images=tuple((task, f"sha256:{image.id}") for task, image in claimed.items() if image),
+            )
+
+        return await asyncio.to_thread(read)
 
     async def _pull(self, container: ContainerSpec) -> Image | None:
         """Pull an image and return it. If the pull fails, fall back to the local image with the spec's tag. Raises

@@ -335,7 +335,7 @@ def _used_image_keys(spec: TaskSpec) -> set[str]:
     """Return the names and digests by which a node may look up the images that a task runs or mounts."""
     container = spec.container
     mounted = (mount.source for mount in container.mounts if mount.type is MountType.IMAGE)
-    return {container.digest}.union(*map(_image_keys, (container.image, *mounted)))
+    return {container.digest, *dict(container.local_ids).values()}.union(*map(_image_keys, (container.image, *mounted)))
 
 
 def _image_keys(reference: str) -> set[str]:

@@ -34,8 +34,8 @@ RECORDS: tuple[type[Record], ...] = (
 """The spec types that reach an executor. Restart policies and placement are handled by the decision engine instead."""
 
 
-FOLLOWS = {"ContainerSpec.digest", "ContainerSpec.attached"}
-"""Fields that no stack file sets: stackd derives the first from the image, and `stackd run` sets the second."""
+FOLLOWS = {"ContainerSpec.digest", "ContainerSpec.local_ids", "ContainerSpec.attached"}
+"""Fields that no stack file sets: stackd derives the first two from the image, and `stackd run` sets the last."""
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)

@@ -15,7 +15,8 @@ from stackd.cli.render.plan import plan_text
 from stackd.engine.admit.inputs import RaiseLevel, SetImages, SetLogin
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.images.reference import normalize_image_name
-from stackd.manager.deploy.image_tags import TagResolver, with_digest
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.spec.image_pin import NO_PIN, ImagePin, with_pin
 from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
@@ -131,10 +132,10 @@ def test_docker_api_resolves_digests_and_accepts_tag_at_digest_images() -> None:
     play(story)
 
 
-def test_with_digest_returns_a_new_spec_only_if_the_digest_differs() -> None:
+def test_with_pin_returns_a_new_spec_only_if_the_digest_differs() -> None:
     spec = a_service().task
-    assert with_digest(spec, "") is spec
-    assert with_digest(spec, OLD).container == msgspec.structs.replace(spec.container, digest=OLD)
+    assert with_pin(spec, NO_PIN) is spec
+    assert with_pin(spec, ImagePin(OLD)).container == msgspec.structs.replace(spec.container, digest=OLD)
 
 
 def a_database(name: str = "web", image: str = "nginx:1", *, pin: bool = False, env: str = "A=1") -> ServiceSpec:

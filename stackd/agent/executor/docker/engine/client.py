@@ -344,12 +344,19 @@ def pull_image(client: DockerApiClient, image: str, platform: str, given: Mappin
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 
 
+def inspect_image_or_none(client: DockerApiClient, name: str) -> Body | None:
+    """Return an image's inspect data, or None if no image has this name."""
+    try:
+        inspected: Body = client.inspect_image(name)
+    except NotFound:
+        return None
+    return inspected
+
+
 def image_id_of(client: DockerApiClient, name: str) -> str:
     """Return an image's ID, or "" if no image has this name."""
-    try:
-        return str(client.inspect_image(name)["Id"])
-    except NotFound:
-        return ""
+    inspected = inspect_image_or_none(client, name)
+    return "" if inspected is None else str(inspected["Id"])
 
 
 def load_images(client: DockerApiClient, archive: Path, name: str) -> None:

@@ -1,0 +1,108 @@
+"""The images that exist only in this Docker Engine, which releases record by their IDs (design/046).
+
+A new build takes over the tag, and Docker then prunes or deletes the old image. So a recorded image gets a second tag.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Set
+from functools import partial
+from typing import TypeVar
+
+from stackd.agent.executor.docker.engine.client import (
+    DockerApiClient,
+    DockerApiError,
+    call_translating_errors,
+    image_id_of,
+    inspect_image_or_none,
+)
+from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
+from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
+from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.api.agent.messages import LocalImage, LocalImagesReport, LocalImagesRequest
+from stackd.images.reference import KEPT_REPOSITORY, has_repository_of
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+
+class DockerLocalImages:
+    """Finds and keeps local images. The kept tags contain `data_id`, because daemons may share an engine."""
+
+    def __init__(self, engine: DockerEngine, data_id: str) -> None:
+        self._engine = engine
+        self._repository = f"{KEPT_REPOSITORY}/{data_id}"
+
+    async def find(self, request: LocalImagesRequest) -> LocalImagesReport:
+        """Return the images with the requested tags, and those of the requested tasks. Raises TaskFault."""
+        return await self._call(Lane.CONTROL, partial(_find, request=request))
+
+    async def use(self, tag: str, image_id: str) -> str:
+        """Keep a recorded image, and return the name to create its container with. That is `tag` until it has moved, so that
+        `docker ps` shows it. Raises TaskFault.
+        """
+
+        def choose(client: DockerApiClient) -> str:
+            if not self._keep(client, image_id):
+                log.warning("the recorded image is gone, using the local image with this tag: image=%s id=%s", tag, image_id)
+                return tag
+            return tag if image_id_of(client, tag) == image_id else image_id
+
+        return await self._call(Lane.CREATE, choose)
+
+    async def keep_only(self, image_ids: Set[str]) -> None:
+        """Keep those of these images that Docker has, and release the others that were kept. Docker deletes an image with its
+        last tag, unless a container uses it. Raises TaskFault.
+        """
+
+        def update(client: DockerApiClient) -> None:
+            tags = {image["Id"]: image.get("RepoTags") or () for image in client.images(all=bool(image_ids))}
+            for image_id, names in tags.items():
+                name = f"{self._repository}:{image_id.removeprefix('sha256:')}"
+                if image_id in image_ids and name not in names:
+                    self._keep(client, image_id)
+                elif image_id not in image_ids and name in names:
+                    _remove_tag(client, name)
+
+        await self._call(Lane.REMOVE, update)
+
+    def _keep(self, client: DockerApiClient, image_id: str) -> bool:
+        """Give an image its second tag. Return False if Docker doesn't have it."""
+        if not image_id_of(client, image_id):
+            return False
+        client.tag(image_id, self._repository, image_id.removeprefix("sha256:"))
+        return True
+
+    async def _call(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> T:
+        with translate_errors("agent.docker.image"):
+            return await asyncio.wrap_future(self._engine.submit(lane, operation))
+
+
+def _remove_tag(client: DockerApiClient, name: str) -> None:
+    try:
+        call_translating_errors(client, lambda client: client.remove_image(name))
+    except DockerApiError as error:  # a container still uses it, so a later collection tries again
+        log.info("failed to release a local image: image=%s reason=%s", name, error.message)
+
+
+def _find(client: DockerApiClient, request: LocalImagesRequest) -> LocalImagesReport:
+    inspected = {tag: inspect_image_or_none(client, tag) for tag in request.tags}
+    images = [
+        LocalImage(tag=tag, id=image["Id"], is_pulled=_is_pulled(tag, image)) for tag, image in inspected.items() if image
+    ]
+    containers = client.containers(filters={"label": [TASK_LABEL]}) if images and request.tasks else ()
+    running = {container["Labels"][TASK_LABEL]: container["ImageID"] for container in containers}
+    task_images = tuple((task, running[task]) for task in request.tasks if task in running)
+    return LocalImagesReport(images=tuple(images), task_images=task_images)
+
+
+def _is_pulled(tag: str, inspected: Body) -> bool:
+    """Return True if an image may be from its tag's registry. The containerd store gives every image a digest, and only its
+    recent versions record where an image is from.
+    """
+    if (identity := inspected.get("Identity")) is not None:
+        return has_repository_of(tag, (pull.get("Repository", "") for pull in identity.get("Pull") or ()))
+    return has_repository_of(tag, inspected.get("RepoDigests") or ())
