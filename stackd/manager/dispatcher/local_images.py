@@ -24,7 +24,7 @@ NODE_TIMEOUT_SECONDS = 4.0
 
 
 class LocalCopies(NamedTuple):
-    """What the nodes have under one tag.
+    """The images that the nodes have under one tag.
 
     - `ids`: the image's ID on each node that has answered, by node ID.
     - `is_built`: some node's copy is from no registry.
