@@ -64,6 +64,8 @@ SCENARIOS = {
     "usual lose-node +return-node": "after a reboot, a task gets requests only once it listens",
     "moved-data restore-cluster stop": "a stop reaches a task that the restored cluster doesn't know",
     "usual.volume partition +good": "a release takes effect when the node with its data is back",
+    "usual.defaults.volume good 2+unpullable": "a task that is still starting isn't stopped for an image that can't be pulled",
+    "usual empty stop rollback": "a rollback to the same files rejects nothing",
     "rolling-back crash git-revert": "a stack that runs what git says is healthy, also after a rollback",
     "rolling-back good stack-rollback readme": "a README commit doesn't succeed while a rollback holds its stack",
     "rolling-back good rollback service-rollback": "a held stack that runs what git says after all is synced",

@@ -18,7 +18,7 @@ class Fitness(enum.IntEnum):
     BROKEN = enum.auto()
     """Not running, and there is no reason to expect that it will."""
     DOUBTFUL = enum.auto()
-    """Starting with a proven version, unhealthy, or not stable yet after a failure or with an unproven version."""
+    """Starting without an earlier failure, unhealthy, or not stable yet after a failure or with an unproven version."""
     SERVING = enum.auto()
 
 
@@ -34,9 +34,11 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
         return Fitness.UNPLACEABLE
     if is_terminal(state) or slot.is_held(task):
         return Fitness.BROKEN
-    is_trusted = is_proven(draft, service, task) and not consecutive_failures(draft, slot, task)
+    has_failed = bool(consecutive_failures(draft, slot, task))
+    is_trusted = is_proven(draft, service, task) and not has_failed
     if not is_ready(draft, task):
-        may_serve = is_trusted or state is TaskState.RUNNING or _is_kept_back(slots, task)
+        is_first_attempt = state is TaskState.STARTING and not has_failed
+        may_serve = is_trusted or is_first_attempt or state is TaskState.RUNNING or _is_kept_back(slots, task)
         return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN
     if is_trusted or is_stable(draft, service, slot, task):
         return Fitness.SERVING

@@ -11,9 +11,15 @@ class Holds(Check):
         super().__init__(run)
         self._left = {}
         """For each stack, the rejected release that it had stopped running when the cluster last settled."""
+        self._target = None
+        """The release that the last rollback has chosen, if it is known."""
+
+    def rolling_back(self, release):
+        self._target = release
 
     async def settled(self):
-        rejected = self.run.rejected
+        # A rollback to an earlier commit with the same files leaves nothing.
+        rejected = {stack: release for stack, release in self.run.rejected.items() if release != self._target}
         for stack, release in self._left.items():
             if rejected.get(stack) is release and not self.has_drift():
                 self.require(not self.witness.works_as(release, stack), "a person's rollback is undone", stack)
