@@ -43,6 +43,8 @@ most 255 bytes.
 
 _TASK_INTERFACE = "eth0"
 
+_SUBNET_ATTEMPTS = 5
+
 
 class BridgeNetwork:
     """The node-local Linux bridge of one stackd daemon, and the task interfaces (endpoints) attached to it."""
@@ -337,9 +339,18 @@ class BridgeNetwork:
                     log.warning("repaired an external change to the network: what=%s", what)
             return self._subnet
         self._remove_orphans()
-        subnet = ipam.choose_subnet(self._netlink.routes(), self._pools)
-        self._make_bridge(subnet)
-        return subnet
+        for _ in range(_SUBNET_ATTEMPTS):
+            subnet = ipam.choose_subnet(self._netlink.routes(), self._pools)
+            self._make_bridge(subnet)
+            if not self._is_gateway_shared(subnet):
+                return subnet
+            self._take_down()
+        raise TaskFault("net.bridge", "cannot create a bridge: another program keeps taking its subnet", retry=Retry.LATER)
+
+    def _is_gateway_shared(self, subnet: IPv4Network) -> bool:
+        """Return True if another daemon on this host has chosen the same subnet at the same moment."""
+        gateway = ipam.gateway(subnet)
+        return sum(address.ip == gateway for _, address in self._netlink.addresses()) > 1
 
     def _has_bridge(self, bridge: Link) -> bool:
         """Return True if the bridge still exists. Listing all interfaces would take longer with every task."""

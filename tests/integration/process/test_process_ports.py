@@ -14,6 +14,7 @@ import pytest
 
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
+from stackd.net.bridge import ipam
 from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports import backend
 from stackd.spec.stack import Port, PublishMode
@@ -318,5 +319,27 @@ def test_daemon_leaves_alone_the_bridge_of_another_daemon_that_reused_its_bridge
         assert host_resources(owners[1]) == theirs
     finally:
         for network, endpoint in ((one, "sdone"), (two, "sdtwo")):
+            network.release(endpoint)
+            network.close()
+
+
+def test_daemons_that_create_their_bridges_at_the_same_moment_get_different_subnets(tmp_path, monkeypatch):
+    first = BridgeNetwork(tmp_path)
+    (tmp_path / "second").mkdir()
+    second = BridgeNetwork(tmp_path / "second")
+    choose_subnet = ipam.choose_subnet
+
+    def choose_while_the_other_overtakes(*arguments):
+        monkeypatch.undo()
+        subnet = choose_subnet(*arguments)
+        second.allocate("overtaking")
+        return subnet
+
+    monkeypatch.setattr(ipam, "choose_subnet", choose_while_the_other_overtakes)
+    try:
+        first.allocate("overtaken")
+        assert first.gateway != second.gateway
+    finally:
+        for network, endpoint in ((first, "overtaken"), (second, "overtaking")):
             network.release(endpoint)
             network.close()
