@@ -131,7 +131,9 @@ def _differences(cluster: SimulatedCluster, chat: ChatChannel) -> Iterator[str]:
     broken = {node.host.hostname for node in cluster.nodes if node.process is None}
     broken |= {service.name for service in view.services.values() if missing_tasks(view, service)}
     yield from (f"{subject} is broken, but the status lists no problem" for subject in sorted(broken - listed))
-    yield from (f"the problem of {subject} was not notified" for subject in sorted(listed - chat.open))
+    notified_failures = {problem.failure for problem in problems if problem.failure and problem.subject in chat.open}
+    notified = chat.open | {problem.subject for problem in problems if problem.failure in notified_failures}
+    yield from (f"the problem of {subject} was not notified" for subject in sorted(listed - notified))
     yield from (f"the recovery of {subject} was not notified" for subject in sorted(chat.open - listed - chat.in_doubt))
     chat.in_doubt -= listed  # a problem that has lasted this long has a record
 

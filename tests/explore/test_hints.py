@@ -52,7 +52,8 @@ async def hints_of(run, kind):
 
 async def follow_hint(run, kind):
     (hint,) = await hints_of(run, kind)
-    lines = re.findall(r"`stackd ([^`]*)`", hint)
+    remedy, _, _ = hint.partition("if the cause is gone")  # these causes last
+    lines = re.findall(r"`stackd ([^`]*)`", remedy)
     assert lines, hint
     for line in lines:
         command = await enter(run, line)
@@ -88,6 +89,17 @@ def test_the_hint_for_a_commit_ends_its_problem(shape, build, kind):
             advance(run.wait(1))
         advance(release(run, build))
         advance(follow_hint(run, kind))
+
+
+def test_the_hint_to_retry_ends_a_problem_whose_cause_is_gone():
+    with simulation(SHAPES["stop-first"], seed=1) as (run, advance):
+        run.world.obstructed.add(("web", Build(1)))
+        advance(release(run, "good"))
+        (hint,) = advance(hints_of(run, "paused"))
+        (line,) = re.findall(r"if the cause is gone, run `stackd ([^`]*)`", hint)
+        run.world.obstructed.clear()
+        assert advance(enter(run, line)).exit_code == 0
+        assert [process.build for process in run.serving()] == [Build(1)] * run.shape.replicas
 
 
 @pytest.mark.parametrize("shape", ["auto-rollback", "pipeline"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.manager.notify import sender
+from stackd.manager.notify import topics
 from stackd.simulation import health
 from stackd.simulation.alerts import simulate_alerts
 from stackd.simulation.cluster import Violation
@@ -17,8 +17,8 @@ def test_every_lasting_problem_and_every_recovery_is_notified(seed: int) -> None
 
 
 def test_simulation_fails_if_one_kind_of_problem_is_never_notified(monkeypatch: pytest.MonkeyPatch) -> None:
-    topics_of = sender.topics_of
-    monkeypatch.setattr(sender, "topics_of", lambda view, found: topics_of(view, [one for one in found if one.kind != "node"]))
+    topics_of = topics.topics_of
+    monkeypatch.setattr(topics, "topics_of", lambda view, found: topics_of(view, [one for one in found if one.kind != "node"]))
     with pytest.raises(ExceptionGroup) as caught:
         run(simulate_alerts(2), grain=1.0)
     assert caught.group_contains(Violation, match=r"the problem of host-\d was not notified")
