@@ -42,7 +42,7 @@ RELEASE_SPREAD = 4
 DATA_SPREAD = 12
 """The same for the shapes with rows or members, which offer fewer operations."""
 
-APPLICATION_SPREAD = 8
+APPLICATION_SPREAD = 6
 """The same for the whole application."""
 
 CORRECTION_SPREAD = 8

@@ -421,7 +421,7 @@ def _listening_behaviour(build, watched_seconds):
 
 def _definition(container, settings):
     secrets = tuple(one.digest for one in container.secrets)
-    return Definition(_parse_image(container.image)[1], settings.replicas, secrets, settings.max_crashes)
+    return Definition(_parse_image(container.image)[1], settings.replicas, secrets, settings.max_crashes, container.env)
 
 
 def _parse_image(image):

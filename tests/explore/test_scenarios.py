@@ -49,6 +49,8 @@ SCENARIOS = {
     "web long-history rollback": "many bad releases don't erase the one that worked",
     "web crash stack-rollback": "the rollback of a stack doesn't count as the success of its commit",
     "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
+    "application shared-change rollback": "no request fails while the database, web and the worker are replaced together",
+    "application restart-stack +drain": "a tier whose restart waits for the database is still drained start-first",
     "pipeline good +relabel": "a label change waits for the running migration",
     "group sick +kill-task": "a member that restarts during a bad release doesn't get it",
     "group kill-task +back-up-members": "a backup waits for a member that restarts after one crash",

@@ -44,6 +44,7 @@ class Definition(NamedTuple):
     replicas: int
     secrets: tuple = ()
     max_crashes: int = 0
+    environment: tuple = ()
 
 
 @dataclass

@@ -67,4 +67,16 @@ MUTANTS = (
         "usual.volume",
         ("good",),
     ),
+    Mutant(
+        11,
+        Bug("no inner tier has to listen", "stackd.engine.orchestrate.served_ports:_awaited_inner_ports", _returns(None)),
+        "application",
+        ("restart",),
+    ),
+    Mutant(
+        11,
+        Bug("no connection waits while a tier loads", "stackd.engine.slots.request_waits:is_loading", _returns(False)),
+        "application",
+        ("database-change",),
+    ),
 )

@@ -7,10 +7,12 @@ stopped when the new one is running or times out. Unlike in an update, both task
 from __future__ import annotations
 
 from stackd.base.time import Instant, after
+from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
+from stackd.engine.slots.start_ports import is_same_program
 from stackd.engine.slots.unless_data import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
@@ -47,7 +49,7 @@ def drains_start_first(slots: SlotSet) -> bool:
 def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
     """Return True if the task should be moved off its drained node start-first, rather than stopped and replaced.
 
-    The task must be running, up to date and the replica's only active task.
+    The task must be running, the replica's only active task, and up to date or waiting for its restart.
     """
     view = slots.draft
     node = view.nodes.get(task.node_id)
@@ -58,10 +60,14 @@ def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
         and not is_pinned(view, task)
         and view.status_of(task.id).state is TaskState.RUNNING
         and len(slot.live) == 1
-        and slots.wanted.is_up_to_date(task)
+        and (slots.wanted.is_up_to_date(task) or _awaits_restart(slots, task))
         and may_restart(view, task)
         and not _move_timed_out(view, slot, task)
     )
+
+
+def _awaits_restart(slots: SlotSet, task: Task) -> bool:
+    return is_restart_due(slots.draft, slots.service) and is_same_program(slots.draft, task.spec, slots.service.spec)
 
 
 def _move_timed_out(view: View, slot: Slot, task: Task) -> bool:

@@ -134,6 +134,9 @@ inner-ports-that-change:
     admin: {image: "moving:RELEASE", expose: [80]}
     rpc: {image: "random-port:RELEASE"}
     worker: {image: "worker:RELEASE"}
+
+inner-slow-starter:
+  services:
     search: {image: "java:RELEASE", deploy: {update_config: {failure_action: rollback}}}
 
 inner-metrics-switched-off:
