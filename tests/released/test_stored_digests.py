@@ -26,10 +26,15 @@ from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 from pathlib import Path
 
+try:  # the form in which a source recognizes a stack that 1.2 has deployed or holds
+    from stackd.manager.deploy.corrected_defaults import uncorrected
+except ImportError:
+    uncorrected = lambda spec: spec
+
 text = b"{services: {web: {image: web, secrets: [key]}}, secrets: {key: {content: text}}, x-stackd: {defaults: '1.2'}}"
 stack = load_stack(text, LoadContext("shop.yaml", "shop", DirectoryFiles(Path()), {}))
 key = RootKey(bytes(32))
-print(manifest_of(prepare([(stack.spec, Owner())], key).manifests[0]).digest)
+print(manifest_of(prepare([(uncorrected(stack.spec), Owner())], key).manifests[0]).digest)
 print(commit_digest(SourceSnapshot("1", (stack,)), key, no_fixed_digest))
 """
 

@@ -11,6 +11,14 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import StackSpec
 
 
+def uncorrected(stack: StackSpec) -> StackSpec:
+    """Return a stack as stackd 1.2 would have read it from the same files."""
+    services = (
+        replace(service, settings=service.without_corrections(service.settings), corrections=()) for service in stack.services
+    )
+    return replace(stack, services=tuple(services))
+
+
 def defer_corrections(view: View, stack: StackSpec, manifest: StackManifest) -> StackManifest:
     """Return a source's stack without its `corrections` if it is deployed or held in that form, or else unchanged."""
     if not any(service.corrections for service in stack.services):

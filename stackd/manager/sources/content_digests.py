@@ -7,6 +7,7 @@ from dataclasses import replace
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.corrected_defaults import uncorrected
 from stackd.manager.deploy.image_tags import FixedDigest, no_fixed_digest
 from stackd.spec.load import LoadedStack
 
@@ -15,7 +16,7 @@ def stack_digest(stack: LoadedStack, sealer: SecretSealer, images: FixedDigest =
     """Hash a stack with all files that it refers to, and with the digests that a promotion dictates for its `images`."""
     pins = [images(stack.spec.name, service.name, service.task.container.image) for service in stack.spec.services]
     fixed = [pin.local_ids or pin.digest for pin in pins]
-    return sealer.secret_digest(b"stack" + encode_for_digest((stack.file, stack.spec, fixed)))
+    return sealer.secret_digest(b"stack" + encode_for_digest((stack.file, uncorrected(stack.spec), fixed)))
 
 
 def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedDigest) -> str:

@@ -50,9 +50,11 @@ def test_only_a_change_of_the_stack_brings_the_corrections_and_it_replaces_no_ta
     (task,) = cluster.running()
     cluster.commit()
     assert cluster.keys() == (None, None)
+    assert cluster.service().settings.holds_connections is None
     for others in ("side: {image: side}", ""):
         cluster.commit(others=others)
         assert cluster.keys() == ("disposable", "with-data")
+    assert cluster.service().settings.holds_connections
     assert [running.id for running in cluster.running()] == [task.id]
 
 
