@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from stackd.api.control.revisions import RemainsView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
+from stackd.base.errors import Unavailable
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
@@ -38,7 +39,13 @@ def final_error(daemon: Daemon, error: RolloutError, deployment: OwnRevision | N
     """Return RolledBack if the cluster reverts the failed deployment within REVERT_SECONDS, and otherwise `error`. Either
     says what is left of the deployment.
     """
-    if deployment is None or (records := _find_records(daemon, deployment)) is None:
+    if deployment is None:
+        return error
+    try:
+        records = _find_records(daemon, deployment)
+    except Unavailable:
+        return error  # the failure is known, and matters more than the lost connection
+    if records is None:
         return error
     if records.revert is None and (deployment.reverts or records.failed.may_revert):
         records = poll_until(lambda: _find_revert(daemon, deployment), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records

@@ -15,7 +15,7 @@ from stackd.engine.state.legacy_releases import implied_releases
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.release_records import content_of
 from stackd.engine.state.releases import Release, Served
-from stackd.engine.state.values import Owner, RevisionState
+from stackd.engine.state.values import SYSTEM, Owner, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
 from stackd.spec.image_pin import NO_PIN, pin_of, with_pin
@@ -54,6 +54,14 @@ def has_failed_release(view: View, stack: str) -> bool:
     """Return True if a stack's current release has ended without working, so that a manual change may be what keeps it up."""
     release = current_release(view, stack)
     return release is not None and not release.has_worked and release.state is not RevisionState.ROLLING
+
+
+def is_reverted_by_settings(view: View, history: Sequence[Release]) -> bool:
+    """Return True if a stack's last release is an automatic revert that only the settings of its services have asked for."""
+    if len(history) < 2 or not history[-1].restores or history[-1].principal != SYSTEM:
+        return False
+    failed = view.revisions.get(history[-2].revision)
+    return failed is not None and not failed.reverts
 
 
 def served_before(history: Sequence[Release]) -> Iterator[tuple[Release, Served]]:

@@ -13,24 +13,15 @@ from msgspec.structs import replace
 from stackd.api.control.revisions import RemainsView
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.engine.outcome.staying_services import has_opened_data
-from stackd.engine.slots.readiness import is_ready
-from stackd.engine.slots.rollout_state import current_rollout
-from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.definitions import has_program
-from stackd.engine.state.exclusive_data import exclusive_data
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.release_history import revert_targets, rollback_targets
+from stackd.engine.state.release_history import is_reverted_by_settings, revert_targets, rollback_targets
 from stackd.engine.state.releases import Release
-from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH
-from stackd.spec.read.defaults import PROPOSED_DEFAULTS
-
-LINE_ADVICE = (
-    f'with `x-stackd: {{defaults: "{PROPOSED_DEFAULTS}"}}` and no `failure_action`, '
-    "the previous version would have returned by itself"
-)
+from stackd.manager.views.line_advice import advise_line
+from stackd.manager.views.stack_results import release_evidence
 
 
 class _Holdover(NamedTuple):
@@ -56,7 +47,7 @@ def remains_of(view: View, stack: str) -> RemainsView | None:
     notes = list(_describe_holdovers(view, failed, holdovers, history[-1].stayed))
     if is_undone and failed.served is not None:
         notes += (f"{stack}_{job} has completed, and is not undone" for job in failed.served.completed_jobs)
-    advice = _advice(view, failed, holdovers)
+    advice = tuple(dict.fromkeys(_advice(view, failed)))
     if not (holdovers or notes or advice):
         return None
     can_return = bool(holdovers) and any(rollback_targets(view, history))
@@ -100,29 +91,21 @@ def _describe_holdovers(view: View, failed: Release, holdovers: Sequence[_Holdov
         yield f"still on release {failed.number}, which has opened their data: {', '.join(with_data)}"
 
 
-def _advice(view: View, failed: Release, holdovers: Sequence[_Holdover]) -> tuple[str, ...]:
-    """Name the settings that would have avoided a release's outage or its failure."""
-    advice = []
-    service = view.service_named(failed.cause.service) if failed.cause is not None else None
-    if service is not None and (rollout := view.rollouts.get(service.id)) is not None and rollout.lacked_ports:
-        advice.append(PORT_RULE_SWITCH)
-    if any(_lacks_line(view, holdover) for holdover in holdovers):
-        advice.append(LINE_ADVICE)
-    return tuple(advice)
-
-
-def _lacks_line(view: View, holdover: _Holdover) -> bool:
-    """Return True if a failed update has left a service down, and the `defaults` line would have brought it back."""
-    service = holdover.service
-    rollout = current_rollout(view, service)
-    if rollout is None or rollout.state is not RolloutState.PAUSED or not rollout.cause:
-        return False
-    if holdover.old is None or service.settings.on_failure is not None:
-        return False
-    if exclusive_data(view, service, spec_of(view, service.spec)):
-        return False
-    earlier_tasks = (task for task in view.each_task_of_service(service.id) if task.spec != service.spec)
-    return not any(is_live(task) and is_ready(view, task) for task in earlier_tasks)
+def _advice(view: View, failed: Release) -> Iterator[str]:
+    """Yield the settings that would have avoided the failure of a release, or its outage."""
+    manifest = view.manifests.get(failed.manifest)
+    if manifest is None:
+        return
+    for wanted in manifest.stack.services:
+        service = view.service_named(f"{failed.stack}_{wanted.name}")
+        rollout = view.rollouts.get(service.id) if service is not None else None
+        if service is None or rollout is None or rollout.started_at < failed.created_at:
+            continue
+        if rollout.lacked_ports:
+            yield PORT_RULE_SWITCH
+        has_worked_before = service.has_worked or (service.previous is not None and not service.previous.is_unproven)
+        if has_worked_before and (advice := advise_line(view, service, wanted.settings)):
+            yield advice
 
 
 def with_remains(problem: ProblemView, remains: RemainsView) -> ProblemView:
@@ -132,24 +115,27 @@ def with_remains(problem: ProblemView, remains: RemainsView) -> ProblemView:
     )
 
 
-def remains_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a warning for each applied stack that a revert has left with two versions. A source's stack has a hold for that."""
+def revert_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a warning for each applied stack that its own settings have reverted. A source's stack has a hold instead."""
     for stack in view.stacks.values():
         if stack.owner.source:
             continue
         history = view.stored_releases(stack.name)
-        if not history or not history[-1].stayed:
+        if not is_reverted_by_settings(view, history):
             continue
-        remains = remains_of(view, stack.name)
-        if remains is None or not remains.services:
-            continue
+        failed = history[-2]
+        evidence = release_evidence(view, failed)
         problem = ProblemView(
             level=KNOW,
             kind="rolled-back",
             subject=stack.name,
             stack=stack.name,
             since=rfc3339(history[-1].created_at),
-            what=f"stack {stack.name} was rolled back only in part",
+            what=f"release {failed.number} of {stack.name} was rolled back",
+            why=failed.cause.message if failed.cause is not None else "another stack of its deployment has failed",
             next="deploy a version that works",
+            effect=f"{stack.name} is back on release {history[-1].restores}",
+            evidence=tuple(line for task in evidence for line in (f"{task.task}: {task.message}", *task.last_lines)),
         )
-        yield with_remains(problem, remains)
+        remains = remains_of(view, stack.name)
+        yield problem if remains is None else with_remains(problem, remains)

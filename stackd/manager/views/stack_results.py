@@ -61,7 +61,9 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
         message = f"rolled back to {rollback.label[:8]} in {wanted.stack}{f': {cause.message}' if cause else ''}"
-        return Finding(CommitState.ROLLED_BACK, message, _evidence(view, wanted), release=wanted, ended_at=rollback.created_at)
+        return Finding(
+            CommitState.ROLLED_BACK, message, release_evidence(view, wanted), release=wanted, ended_at=rollback.created_at
+        )
     if as_it_runs and not wanted.replaced_at and state is not RevisionState.ROLLED_BACK:
         present = release_result(view, wanted)
         state, cause = present.state, present.cause
@@ -73,7 +75,7 @@ def stack_result(view: View, history: Sequence[Release], revision: Revision, *, 
         return progress(view, (wanted.stack,))
     failing = (cause.service,) if cause is not None and not wanted.replaced_at else ()
     message = cause.message if cause is not None else f"{wanted.stack} did not converge"
-    found = Finding(CommitState(state.value), message, _evidence(view, wanted), failing, wanted)
+    found = Finding(CommitState(state.value), message, release_evidence(view, wanted), failing, wanted)
     if wanted.has_worked:
         return found  # it has stopped working since, at a time that isn't stored
     return found._replace(ended_at=wanted.finished_at)
@@ -104,7 +106,7 @@ def _trace(history: Sequence[Release], revision: Revision) -> tuple[Release | No
     return wanted, rollback
 
 
-def _evidence(view: View, release: Release) -> tuple[FailureEvidence, ...]:
+def release_evidence(view: View, release: Release) -> tuple[FailureEvidence, ...]:
     revision, manifest = view.revisions.get(release.revision), view.manifests.get(release.manifest)
     if revision is None or manifest is None:
         return ()

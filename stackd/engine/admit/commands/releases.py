@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import DeployCommit, DeployRevision, Mixture, RestoreStacks
+from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision, Mixture, RestoreStacks
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.outcome.served import Judgement, judge_release
 from stackd.engine.slots.manifest_retention import entry_has_space
@@ -16,7 +16,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import end_failure_action_hold
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Stack
-from stackd.engine.state.release_history import definition_of, release_histories
+from stackd.engine.state.release_history import definition_of, is_reverted_by_settings, release_histories
 from stackd.engine.state.release_records import as_replaced, as_return_to, next_release, restored_release
 from stackd.engine.state.releases import RELEASES_LEVEL, Release, Served
 from stackd.engine.state.view import View
@@ -72,11 +72,14 @@ def record_releases(
         history = histories[stack.name]
         digest = digests.get(stack.name) or manifest_of(stack).digest
         may_retry = not isinstance(given, DeployCommit) or stack.name in outgoing.fallen_back
+        is_written = stack.name in written
         if not history:
             released.append(stack.name)
             if entry_has_space(draft):  # otherwise the revision implies it until the next log entry
                 history.append(next_release(draft, history, stack.name, digest, revision))
-        elif _is_new(draft, history[-1], stack, is_written=stack.name in written, may_retry=may_retry):
+        elif _ends_revert(draft, given, history) or _is_new(
+            draft, history[-1], stack, is_written=is_written, may_retry=may_retry
+        ):
             released.append(stack.name)
             end_failure_action_hold(draft, history[-1].source, stack.name)
             history[-1] = _with_served(draft, as_replaced(history[-1], draft.now), outgoing.judgements.get(stack.name))
@@ -98,9 +101,18 @@ def _with_origin(view: View, history: Sequence[Release], release: Release, mixtu
 
 def replaces_release(view: View, given: DeployRevision) -> bool:
     """Return True if a deployment that writes nothing ends a release, as the old file does after a rollback."""
-    histories = ((stack, view.stored_releases(stack.name)) for stack in given.stacks)
-    current = ((stack, history[-1]) for stack, history in histories if history)
-    return any(_is_new(view, last, stack, is_written=False, may_retry=False) for stack, last in current)
+    for stack in given.stacks:
+        history = view.stored_releases(stack.name)
+        if _ends_revert(view, given, history):
+            return True
+        if history and _is_new(view, history[-1], stack, is_written=False, may_retry=False):
+            return True
+    return False
+
+
+def _ends_revert(view: View, given: DeployRevision, history: Sequence[Release]) -> bool:
+    """Return True for the first `apply` after a revert that `status` reports. Even the restored file ends that report."""
+    return isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history)
 
 
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:

@@ -241,3 +241,26 @@ def test_line_is_advised_only_for_an_outage_that_it_would_have_ended(tell, keys,
             assert text.count("`stackd rollback shop`") == 1
 
     tell(story)
+
+
+def test_line_is_advised_for_the_gap_of_a_rollback_behind_a_route(tell):
+    async def story(team):
+        keys = {"deploy": {"update_config": {"failure_action": "rollback"}}}
+        routed = keys | {"x-stackd": {"route": "shop.test:80"}}
+        await team.push(shop=stack({}, web=("app:1", routed), worker=("app:1", keys)))
+        assert "defaults" not in await release(team, stack({}, web=("app:1", routed), worker=("bad", keys)), 6)
+        assert 'defaults: "1.3"' in await release(team, stack({}, web=("bad", routed), worker=("app:1", keys)), 6)
+
+    tell(story)
+
+
+def test_status_reports_the_revert_of_an_applied_stack_until_its_next_deployment(tell, tmp_path):
+    async def story(team):
+        file = tmp_path / "wiki.yaml"
+        for image, code in (("app:1", 0), ("bad", 6), ("app:1", 0)):
+            file.write_text(stack(web=image))
+            await team.run(f"apply -f {file}", code)
+            status = await team.run("status")
+            assert ("release 2 of wiki was rolled back" in status) == ("no such table" in status) == (image == "bad"), status
+
+    tell(story)
