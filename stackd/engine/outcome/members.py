@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Iterator, Set
-from itertools import compress
+from itertools import compress, pairwise
 from typing import NamedTuple
 
 from stackd.base.ids import ManifestDigest
@@ -13,6 +13,8 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.releases import Release
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 
@@ -117,8 +119,16 @@ def later_revision(view: View, service: Service, revision: Revision) -> Revision
     return other if other is not None and other.id != revision.id and other.created_at >= revision.created_at else None
 
 
+def overtaking_release(view: View, stack: str, revision: Revision) -> Release | None:
+    """Return the release that has replaced a revision's own before that had a result, although it may change no service."""
+    for release, later in pairwise(view.stored_releases(stack)):
+        if release.revision == revision.id and release.state is RevisionState.SUPERSEDED:
+            return later
+    return None
+
+
 def _is_undone(view: View, service: Service, revision: Revision) -> bool:
     rollback = current_rollback(view, service)
-    if rollback is None or service.next is not None:
+    if rollback is None or service.next is not None or overtaking_release(view, service.stack, revision) is not None:
         return False
     return rollback.started_at >= revision.created_at and later_revision(view, service, revision) is None

@@ -15,7 +15,15 @@ from msgspec.structs import replace
 
 from stackd.engine.outcome.failure_evidence import evidence_of
 from stackd.engine.outcome.legacy_revisions import failed_service_name
-from stackd.engine.outcome.members import Member, Membership, judged_stacks, later_revision, members_of, redefined_stacks
+from stackd.engine.outcome.members import (
+    Member,
+    Membership,
+    judged_stacks,
+    later_revision,
+    members_of,
+    overtaking_release,
+    redefined_stacks,
+)
 from stackd.engine.outcome.phases import phases_of
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
@@ -200,7 +208,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
     deferred = _stacks_of(draft, draft.more if draft.full else ())  # their outcomes may be outdated
     _finish_releases(draft, stacks, deferred)
-    for revision in open_revisions(draft, stacks | _failed_with_replaced(draft), draft.changed(Revision)):
+    for revision in open_revisions(draft, stacks | _open_with_replaced(draft), draft.changed(Revision)):
         if draft.former(Revision, revision.id) is None:
             draft.put(revision := replace(revision, has_outcomes=True))
         if deferred and not deferred.isdisjoint(revision.stacks):
@@ -228,11 +236,14 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None
             draft.more[REVERTING] = None  # another stack may have decided the revision's result
 
 
-def _failed_with_replaced(draft: Draft) -> set[str]:
-    """Return the stacks of the failed revisions from which a stack has just moved on. Another may now explain the failure."""
+def _open_with_replaced(draft: Draft) -> set[str]:
+    """Return the stacks of the failed and unfinished revisions from which a stack has just moved on. Another stack may now
+    explain the failure, or a rollback in progress may no longer count.
+    """
     replaced = {row.revision for row in map(draft.releases.get, draft.changed(Release)) if row is not None and row.replaced_at}
     revisions = filter(None, map(draft.revisions.get, replaced))
-    return {stack for row in revisions if row.state is RevisionState.FAILED for stack in row.changed or ()}
+    states = (RevisionState.FAILED, RevisionState.ROLLING)
+    return {stack for row in revisions if row.state in states for stack in row.changed or ()}
 
 
 def _stacks_of(draft: Draft, services: Iterable[str]) -> set[str]:
@@ -322,4 +333,7 @@ def _describe(view: View, revision: Revision, result: Result) -> str:
     rows = [one.service for one in members if one.service and one.membership is Membership.REPLACED]
     if later := [found for row in rows if (found := later_revision(view, row, revision)) is not None]:
         return f"superseded by {max(later, key=lambda one: one.created_at).label}"
+    for service in rows:
+        if (release := overtaking_release(view, service.stack, revision)) is not None:
+            return f"superseded by {release.label}"
     return "services of the revision were changed manually" if rows else "services of the revision were removed"
