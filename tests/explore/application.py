@@ -83,12 +83,6 @@ def application_operation(name, when=lambda run: True):
     return operation(name, lambda run: run.shape.has_proxy and when(run))
 
 
-@application_operation("shared-crash")
-async def release_image_that_only_the_worker_can_run(run):
-    number = run.next_number()
-    await commit(run, run.release._replace(build=Build(number, "crash"), worker=Build(number)))
-
-
 @application_operation("database-change")
 async def change_database(run):
     await commit(run, run.release._replace(database_setting=len(run.commits)))

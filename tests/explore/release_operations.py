@@ -111,6 +111,12 @@ async def stop_worker(run):
 # Failures
 
 
+@operation("shared-crash", lambda run: run.shape.has_proxy or "shared-crash" in run.shape.triples)
+async def release_image_that_only_the_worker_can_run(run):
+    number = run.next_number()
+    await commit(run, run.release._replace(build=Build(number, "crash"), worker=Build(number)))
+
+
 @listed_operation("crash-loop")
 async def release_crash_loop(run):
     """Commit a build that passes for good, and let it crash several times."""

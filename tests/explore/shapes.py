@@ -119,6 +119,7 @@ class Shape:
     is_usual: bool = False
     """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
     has_line: bool = False
+    line: str = "1.2"
     members: str = ""
     """The form of a replicated database: `slots` or `group`."""
     on_docker: bool = False
@@ -156,7 +157,7 @@ class Shape:
             stack["x-stackd"] = {"dialect": self.dialect}
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
         if self.has_line:
-            stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": "1.2"}
+            stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": self.line}
         if self.has_proxy:
             stack = as_application(stack, release, program("proxy", Build()))
         if release.secret:
@@ -234,7 +235,7 @@ class Shape:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
         if self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
-        if self.has_proxy:
+        if self.line == "1.3":
             return rules  # its line chooses the revert
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
 
@@ -311,7 +312,7 @@ def _usual():
 def _application():
     parts = {"has_proxy": True, "has_worker": True, "shares_build": True, "has_migration": True, "has_database": True}
     expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
-    return Shape("application", replicas=1, is_usual=True, has_line=True, has_check=False, **parts, **expected)
+    return Shape("application", replicas=1, is_usual=True, has_line=True, line="1.3", has_check=False, **parts, **expected)
 
 
 def _small(name, operations, **options):
@@ -373,6 +374,17 @@ SHAPES = {
             "crash bad-service git-revert stack-rollback service-rollback update-good stop-worker",
             has_worker=True,
             shares_build=True,
+            reverts=True,
+            names_commit=True,
+        ),
+        _small(
+            "returning",
+            "shared-crash bad-service git-revert empty retry stack-rollback",
+            has_worker=True,
+            shares_build=True,
+            has_line=True,
+            line="1.3",
+            failure_action="rollback",
             reverts=True,
             names_commit=True,
         ),

@@ -82,6 +82,8 @@ SCENARIOS = {
     "reverting stop-worker good crash": "a stopped worker doesn't make a revert skip a release of web",
     "reverting update-good crash": "a revert returns to a manual change that worked",
     "reverting bad-service stop-worker git-revert": "a stopped service fails no commit that leaves it as it is",
+    "returning good shared-crash retry": "with the defaults line, the worker returns with web, also after a retry",
+    "returning bad-service +git-revert": "a commit that is replaced during its rollback has one result",
     "web.reserve.revert drain good crash": "a replica without a node doesn't make a revert skip a release",
     "pausing crash-loop crash stack-rollback": "a rollback skips a version that only ever crash-looped",
     "pausing good update-crash stack-rollback": "the rollback of a bad manual change doesn't go one release too far",
