@@ -55,6 +55,10 @@ class ContentStore:
         return True
 
     @property
+    def directory(self) -> Path:
+        return self._directory
+
+    @property
     def is_empty(self) -> bool:
         return not any(self._files())
 
@@ -82,6 +86,16 @@ class ContentStore:
             finally:
                 temporary.unlink(missing_ok=True)
         return StoredContent(digest, self._complete_path(digest).stat().st_size)
+
+    @contextmanager
+    def scratch_file(self) -> Iterator[Path]:
+        """Provide an empty temporary file on the store's disk. Raises Refused("content.room") if the block fills that disk."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with (
+            _translate_disk_full(self._directory),
+            tempfile.NamedTemporaryFile(dir=self._directory, prefix="new-", suffix=_PART) as file,
+        ):
+            yield Path(file.name)
 
     def append(self, digest: str, offset: int, data: bytes, size_bytes: int) -> int:
         """Append `data` to a partial download of `size_bytes` in total, and return the number of bytes now stored.

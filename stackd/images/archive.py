@@ -8,7 +8,7 @@ import os
 import tarfile
 import tempfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -19,7 +19,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.images.disk_space import DiskSpaceGuard
 from stackd.images.manifests import MAX_MANIFEST_BYTES, copy_verified, image_from_config, resolve_image
-from stackd.images.model import Descriptor, Image, Manifest, Platform, parse_json
+from stackd.images.model import Descriptor, Image, ImageConfig, Manifest, Platform, parse_json
 from stackd.images.reference import normalize_image_name
 from stackd.images.store import ImageSource, ImageStore, ProgressCallback
 
@@ -157,6 +157,30 @@ class ImageArchive:
             listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
             for saved in listing:
                 yield from saved.repo_tags or ()
+
+    def layer_offsets(self) -> Iterator[list[tuple[str, int]]]:
+        """Yield the layers of each image in manifest.json, bottom first, each as its diff ID and the offset of its data."""
+        if not self.has_docker_manifest:
+            return
+        for saved in parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json"):
+            config = parse_json(self._read(saved.config), ImageConfig, "the image's config")
+            yield list(zip(config.rootfs.diff_ids, map(self._offset_of, saved.layers), strict=False))
+
+    def write_without(self, offsets: Container[int], target: BinaryIO) -> None:
+        """Write the archive to `target` without the files whose data starts at one of `offsets`."""
+        with tarfile.open(fileobj=target, mode="w", copybufsize=_CHUNK) as copy:  # type: ignore[call-overload]
+            for member in self._tar:
+                if not (member.isreg() and member.offset_data in offsets):
+                    copy.addfile(member, self._tar.extractfile(member) if member.isreg() else None)
+
+    def _offset_of(self, name: str) -> int:
+        """Return where a file's data starts. `docker save` writes a repeated layer as a link, which is followed."""
+        member = self._members.get(os.path.normpath(name))
+        if member is not None and member.issym():
+            member = self._members.get(os.path.normpath(os.path.join(os.path.dirname(name), member.linkname)))
+        if member is None:
+            raise _invalid_archive(f"{name} is missing")
+        return member.offset_data
 
     @property
     def has_docker_manifest(self) -> bool:

@@ -133,6 +133,10 @@ class ImageStore:
             for image in sorted(self._images(), key=lambda image: image.name)
         )
 
+    def list_layers(self) -> set[str]:
+        """Return the diff IDs of the stored layers, without `sha256:`."""
+        return {layer.name for layer in self._layers.iterdir()}
+
     def size_of(self, images: Iterable[Image]) -> int:
         """Return the bytes that the images take together. A shared layer counts once."""
         return sum(map(self._size, {layer for image in images for layer in image.layers}))

@@ -1,7 +1,7 @@
 """Garbage collection of the images that stackd has put on a node.
 
-An image is removed only if no task uses it, and no service or rollback needs it. Unless space is needed, the node must also be
-able to fetch it again. Images that a user built, pulled or loaded with Docker are never touched.
+An image is removed only if no task uses it, and no service or rollback needs it. Unless space is needed, a pulled image must
+also still be in its registry. Images that a user built, pulled or loaded with Docker are never touched.
 """
 
 from __future__ import annotations
@@ -40,9 +40,12 @@ class CollectedImages(NamedTuple):
 class ImageCache(Protocol):
     """The images that an executor has pulled, or fetched from the cluster."""
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
+    async def remove_unused(
+        self, retained: Set[str] | None, unused_seconds: float, *, last_copies: bool = False
+    ) -> CollectedImages:
         """Remove the images that can be fetched again, have been unused for `unused_seconds`, and have no name in `retained`.
-        With `last_copies`, remove also those that can't. Names are normalized. Raises StackdError.
+        With `last_copies`, remove also those that can't. The copy of a pushed image goes even if the cluster no longer has it,
+        unless `retained` is None, for unknown. Names are normalized. Raises StackdError.
         """
         ...
 
@@ -102,7 +105,7 @@ class ImageCollector:
         """
         last_copies = last_copies and self.retained is not None
         async with self._lock:
-            collected = await self._cache.remove_unused(self.retained or frozenset(), unused_seconds, last_copies=last_copies)
+            collected = await self._cache.remove_unused(self.retained, unused_seconds, last_copies=last_copies)
         if collected.names:
             log.info("removed unused images: images=%s freed_bytes=%s", ",".join(collected.names), collected.freed_bytes)
         await self._keep_recorded()

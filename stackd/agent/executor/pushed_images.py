@@ -3,14 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Protocol
 
-from stackd.base.errors import StackdError, Unavailable
+from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.content.fetcher import ContentFetcher
+from stackd.content.layout import Layout, open_joined, stored_layout
+from stackd.content.store import ContentStore
 from stackd.engine.state.values import PushedImage
 from stackd.images.reference import normalize_image_name
+
+log = logging.getLogger(__name__)
+
+
+class ImageTarget(Protocol):
+    """An executor's image store, into which pushed images are loaded. Its methods raise StackdError."""
+
+    async def has_pushed(self, image: PushedImage, /) -> bool:
+        """Return True if the store has this push of the image."""
+        ...
+
+    async def has_layers(self, diff_ids: Sequence[str], /) -> list[bool]:
+        """Return for each layer of an image, bottom first, whether an archive may leave it out."""
+        ...
+
+    async def load_archive(self, archive: Path, image: PushedImage, /) -> None:
+        """Load the archive of a pushed image."""
+        ...
 
 
 class PushedImages:
@@ -44,20 +65,93 @@ class PushedImages:
         """Return the names of all pushed images that share the archive of `image`."""
         return {image.name, *(one.name for one in self._known.values() if one.content == image.content)}
 
-    @asynccontextmanager
-    async def archive(self, image: PushedImage) -> AsyncIterator[Path]:
-        """Download the archive of an image that was uploaded to the cluster, and yield a path that is valid inside the block.
-        Only one archive is handled at a time. Raises StackdError.
+    async def load(self, image: PushedImage, target: ImageTarget) -> None:
+        """Download an image and load it into `target`, unless it is there. Only one image is handled at a time. Raises
+        StackdError.
         """
-        assert self._carrier is not None
+        if await target.has_pushed(image):
+            return
         async with self._lock:
-            try:
-                path = await self._carrier.ensure_local(image.content)
-            except Unavailable as error:
-                if error.code != "content.nowhere":
-                    raise
-                again = f"if the cluster was restored, push it again: `stackd image push {image.name}`"
-                raise Unavailable(error.code, f"no reachable manager has the pushed image {image.name}; {again}") from error
-            yield path
-            if not self._is_manager():
-                await asyncio.to_thread(self._carrier.store.remove, image.content)
+            if await target.has_pushed(image):  # another task has loaded it meanwhile
+                return
+            if image.layout:
+                await self._load_layers(image, target)
+            else:
+                await target.load_archive(await self._fetch(image, image.content), image)
+                await self._discard([image.content])
+
+    async def _load_layers(self, image: PushedImage, target: ImageTarget) -> None:
+        """Load an image without downloading the layers that `target` has, or whole if that fails."""
+        await self._fetch(image, image.layout)
+        layout = await asyncio.to_thread(stored_layout, self._store, image.layout)
+        omitted = await self._present_layers(layout, target)
+        try:
+            await self._load_without(omitted, layout, image, target)
+        except StackdError as error:
+            if not omitted or error.retry is Retry.LATER:
+                raise
+            log.info("failed to load only the new layers, loading all: image=%s reason=%s", image.name, error.message)
+            await self._load_without({}, layout, image, target)
+        await self._discard([image.layout, *layout.digests])
+
+    async def _present_layers(self, layout: Layout, target: ImageTarget) -> dict[int, str]:
+        """Return the digests of the layers that `target` needn't read, by their offsets in the archive."""
+        present: set[int] = set()
+        needed: set[int] = set()
+        for layers in await asyncio.to_thread(_layer_offsets, self._store, layout):
+            has_layers = await target.has_layers([diff_id for diff_id, _ in layers])
+            for (_, offset), is_present in zip(layers, has_layers, strict=True):
+                (present if is_present else needed).add(offset)
+        return {offset: layer.digest for offset, layer in layout.placed_layers() if offset in present - needed}
+
+    async def _load_without(self, omitted: Mapping[int, str], layout: Layout, image: PushedImage, target: ImageTarget) -> None:
+        for digest in layout.digests:
+            if digest not in omitted.values():
+                await self._fetch(image, digest)
+        with self._store.scratch_file() as archive:
+            await asyncio.to_thread(_write_archive, self._store, layout, omitted, archive)
+            await target.load_archive(archive, image)
+
+    @property
+    def _store(self) -> ContentStore:
+        assert self._carrier is not None
+        return self._carrier.store
+
+    async def _fetch(self, image: PushedImage, digest: str) -> Path:
+        assert self._carrier is not None
+        try:
+            return await self._carrier.ensure_local(digest)
+        except Unavailable as error:
+            if error.code != "content.nowhere":
+                raise
+            again = f"if the cluster was restored, push it again: `stackd image push {image.name}`"
+            raise Unavailable(error.code, f"no reachable manager has the pushed image {image.name}; {again}") from error
+
+    async def _discard(self, digests: Iterable[str]) -> None:
+        if self._is_manager():
+            return
+        for digest in digests:
+            await asyncio.to_thread(self._store.remove, digest)
+
+
+def _layer_offsets(store: ContentStore, layout: Layout) -> list[list[tuple[str, int]]]:
+    """Return what a layout alone says about the layers of its images. That is nothing if a config is as large as a layer."""
+    from stackd.images.archive import open_archive  # lazy: most daemons never need it
+
+    try:
+        with open_joined(store, layout, absent=layout.digests) as file, open_archive(file, store.directory) as archive:
+            return list(archive.layer_offsets())
+    except StackdError as error:
+        log.info("failed to list the layers of an image, fetching all: reason=%s", error.message)
+        return []
+
+
+def _write_archive(store: ContentStore, layout: Layout, omitted: Mapping[int, str], path: Path) -> None:
+    from stackd.images.archive import open_archive
+
+    with (
+        open_joined(store, layout, absent=omitted.values()) as file,
+        open_archive(file, store.directory) as archive,
+        open(path, "wb") as target,
+    ):
+        archive.write_without(omitted, target)

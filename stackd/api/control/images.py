@@ -22,12 +22,15 @@ class PushedImageView(View, frozen=True, kw_only=True):
 
 
 class PushedImages(Message, frozen=True, kw_only=True):
+    """Pushed images. `takes_layouts` is True if a push may name a layout in place of a whole archive (`content.layout`)."""
+
     items: tuple[PushedImageView, ...]
+    takes_layouts: bool = False
 
 
 class PushImagesRequest(Message, frozen=True, kw_only=True):
-    """Request to make the images in an uploaded archive available to every node. `content` is the archive's digest. `name` is
-    used for an image that the archive doesn't name.
+    """Request to make the images in an uploaded archive available to every node. `content` is the digest of the archive or
+    of its layout. `name` is used for an image that the archive doesn't name.
     """
 
     content: str

@@ -23,7 +23,7 @@ from stackd.api.control.images import PUSH_IMAGES, PUSHED_IMAGES, PushImagesRequ
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
 from stackd.cli.apply.interfaces import Cluster, User
-from stackd.cli.apply.uploads import upload_file
+from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.docker_cli import DockerCli, export_from_docker
 from stackd.cli.stack_loading import StackFile
 from stackd.images.reference import normalize_image_name
@@ -69,8 +69,7 @@ def push_images(cluster: Cluster, images: Sequence[str], variables: Mapping[str,
             user.note(f"Pushing {image}")
             with tempfile.TemporaryFile() as archive:
                 export_from_docker(variables, image, archive)
-                archive.seek(0)
-                cluster.call(PUSH_IMAGES, PushImagesRequest(content=upload_file(cluster, archive, user.progress), name=""))
+                cluster.call(PUSH_IMAGES, PushImagesRequest(content=upload_image_archive(cluster, archive, user.progress)))
 
 
 def build_options(build: BuildDocument, platform: str) -> Iterator[str]:

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import closing
 from itertools import chain
+from typing import BinaryIO
 
 from stackd.api.content import (
     FETCH_CONTENT,
@@ -31,9 +33,11 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.fetcher import ContentFetcher
+from stackd.content.layout import open_joined, stored_layout
 from stackd.content.uploads import check_upload
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.store import Changes
+from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Writer
@@ -75,11 +79,11 @@ def contents_of(row: Row) -> Iterator[str]:
         case SpecRow():
             yield from mounted_contents(row.spec)
         case Cluster():
-            yield from {image.content for image in row.images}
+            yield from {image.layout or image.content for image in row.images}
 
 
 def needed_contents(view: View) -> set[str]:
-    """Return the digests of all blobs (mounted files and image archives) that the cluster state references."""
+    """Return the digests of all blobs that the cluster state references. Layouts reference further ones."""
     rows: Iterable[Row] = chain(view.specs.values(), () if view.cluster is None else (view.cluster,))
     return {digest for row in rows for digest in contents_of(row)}
 
@@ -99,6 +103,8 @@ class ContentReplicator:
         self._managers = managers
         self._hold = hold
         self._missing: set[str] = set()
+        self._layers: dict[str, tuple[str, ...]] = {}
+        """The layers of each pushed image's layout that this manager has."""
         self._changed = asyncio.Event()
         writer.listen(self._notice)
 
@@ -106,15 +112,25 @@ class ContentReplicator:
 
     @handles(FETCH_CONTENT)
     async def fetch(self, request: FetchContentRequest, caller: Caller) -> AsyncGenerator[ContentPiece]:
-        path = await asyncio.to_thread(self.store.path, request.digest)
-        size = path.stat().st_size
-        with closing(await asyncio.to_thread(open, path, "rb")) as file:
+        layout = next((image.layout for image in self._pushed_images() if image.content == request.digest), "")
+        with closing(await asyncio.to_thread(self._open, request.digest, layout)) as file:
+            size = file.seek(0, os.SEEK_END)
             file.seek(request.offset)
             while True:
                 data = await asyncio.to_thread(file.read, PIECE_BYTES)
                 yield ContentPiece(data=data, size_bytes=size)
                 if file.tell() >= size:
                     return
+
+    def _open(self, digest: str, layout: str) -> BinaryIO:
+        """Open a blob. An older node knows no layouts, and asks for a whole archive, which is then joined from its `layout`."""
+        if layout and not self.store.has(digest):
+            return open_joined(self.store, stored_layout(self.store, layout))
+        return open(self.store.path(digest), "rb")
+
+    def _pushed_images(self) -> tuple[PushedImage, ...]:
+        cluster = self._writer.view.cluster
+        return cluster.images if cluster is not None else ()
 
     @handles(SEND_CONTENT)
     async def receive(self, request: SendContentRequest, caller: Caller) -> ContentArrived:
@@ -175,14 +191,31 @@ class ContentReplicator:
         while True:
             self._changed.clear()
             self._missing -= await self._fetch_missing()
+            if layers := await self._read_new_layouts():
+                self._missing |= layers
+                continue
             if _now() - swept_at >= SWEEP_SECONDS:
                 swept_at = _now()
-                needed = needed_contents(self._writer.view)
+                needed = needed_contents(self._writer.view).union(*self._layers.values())
                 self._missing &= needed
                 await asyncio.to_thread(self.store.sweep, needed, UNUSED_SECONDS)
             delay = backoff.next_delay()
             if await wait_event(self._changed, delay if self._missing else SWEEP_SECONDS):
                 backoff.reset()
+
+    async def _read_new_layouts(self) -> set[str]:
+        """Bring `_layers` up to date with the pushed images, and return the layers of the layouts that were not read before."""
+        layouts = {image.layout for image in self._pushed_images() if image.layout}
+        found: set[str] = set()
+        for digest in layouts - self._layers.keys() - self._missing:
+            try:
+                self._layers[digest] = (await asyncio.to_thread(stored_layout, self.store, digest)).digests
+            except (StackdError, OSError) as error:
+                log.warning("failed to read the layout of an image: digest=%s reason=%s", digest[:12], error)
+            else:
+                found.update(self._layers[digest])
+        self._layers = {digest: layers for digest, layers in self._layers.items() if digest in layouts}
+        return found
 
     async def _fetch_missing(self) -> set[str]:
         """Try to fetch each missing blob from other managers, and return the digests of those that arrived."""

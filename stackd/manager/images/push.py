@@ -5,18 +5,21 @@ archive, and the cluster state refers to it by digest.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 from stackd.api.control import images as api
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.errors import StackdError
+from stackd.content.layout import open_joined, read_layout
+from stackd.content.store import ContentStore, StoredContent
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.state.data_history import is_image_lost
-from stackd.engine.state.values import PushedImage
+from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.reply import accepted
@@ -48,15 +51,21 @@ class ImagePushHandlers:
 
         Raises StackdError with image.archive.* for an invalid archive, or the errors of `ContentReplicator.replicate`.
         """
-        path = await asyncio.to_thread(self._contents.store.path, request.content)
-        found, own_names = await asyncio.to_thread(_names_in, path, request.name)
-        await self._contents.replicate((request.content,))
-        size, now = path.stat().st_size, self._writer.now
+        upload = await asyncio.to_thread(_read_upload, self._contents.store, request)
+        await self._contents.replicate((request.content, *upload.layers))
         images = tuple(
-            PushedImage(name=name, content=request.content, size_bytes=size, pushed_at=now, ids=ids, renamed=bool(request.name))
-            for name, ids in found.items()
+            PushedImage(
+                name=name,
+                content=upload.archive.digest,
+                size_bytes=upload.archive.size_bytes,
+                pushed_at=self._writer.now,
+                ids=ids,
+                renamed=bool(request.name),
+                layout=upload.layout,
+            )
+            for name, ids in upload.ids.items()
         )
-        command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=own_names)
+        command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=upload.own_names)
         accepted(await self._writer.submit(command))
         return _images_view(self._writer.view, images)
 
@@ -67,13 +76,36 @@ class ImagePushHandlers:
         return Empty()
 
 
-def _names_in(path: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[str, ...]]:
+class _Upload(NamedTuple):
+    """An uploaded `archive` with the `ids` and `own_names` of `_names_in`. `layout` and `layers` are empty if it came whole."""
+
+    archive: StoredContent
+    ids: dict[str, tuple[str, ...]]
+    own_names: tuple[str, ...]
+    layout: str = ""
+    layers: tuple[str, ...] = ()
+
+
+def _read_upload(store: ContentStore, request: api.PushImagesRequest) -> _Upload:
+    path = store.path(request.content)
+    layout = read_layout(path)
+    if layout is None:
+        with open(path, "rb") as whole:
+            return _Upload(StoredContent(request.content, path.stat().st_size), *_names_in(whole, path.parent, request.name))
+    with open_joined(store, layout) as file:
+        ids, own_names = _names_in(file, path.parent, request.name)
+        file.seek(0)
+        digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # a readable binary file
+        return _Upload(StoredContent(digest, file.tell()), ids, own_names, request.content, layout.digests)
+
+
+def _names_in(file: BinaryIO, scratch: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[str, ...]]:
     """Read an uploaded image archive. Return the image IDs for each name to register in the cluster, and the names that the
     archive itself contains, which differ if the user gave a `name`.
     """
     from stackd.images.archive import open_archive  # lazy: most managers never need it
 
-    with open(path, "rb") as file, open_archive(file, path.parent) as archive:
+    with open_archive(file, scratch) as archive:
         found = dict(archive.names(name))
         own_names = tuple(archive.own_names())
     if not found or not all(found.values()):
@@ -91,5 +123,6 @@ def _images_view(view: View, images: tuple[PushedImage, ...]) -> api.PushedImage
                 name=one.name, size_bytes=one.size_bytes, pushed_at=rfc3339(one.pushed_at), is_lost=is_image_lost(view, one)
             )
             for one in sorted(images, key=by_name)
-        )
+        ),
+        takes_layouts=view.cluster is not None and view.cluster.feature_level >= LAYOUTS_LEVEL,
     )

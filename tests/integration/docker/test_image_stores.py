@@ -19,7 +19,8 @@ from stackd.daemon.roles.tag_lookup import DISABLE_VARIABLE, RegistryTagLookup
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import PushedImage
 from tests.support.hosts.dockerd import USES_CONTAINERD_STORE, PrivateDockerd
-from tests.support.images.archives import Blobs, oci_archive, tar_of
+from tests.support.images.archives import Blobs, docker_archive, oci_archive, tar_of
+from tests.support.images.layered import LAYER_BYTES, LayerCluster, a_layer
 from tests.support.servers.registry import FakeRegistry
 
 if TYPE_CHECKING:
@@ -72,3 +73,26 @@ def test_pushed_oci_archive_is_loaded(bench: DockerHarness, run: Callable[..., N
 
     run(scenario)
     assert bench.dockerd.inspect(name)["Config"]["Env"] == ["A=1"]
+
+
+def test_pushed_image_is_fetched_without_the_layers_that_docker_has(
+    bench: DockerHarness, run: Callable[..., None], tmp_path: Path
+) -> None:
+    cluster = LayerCluster(tmp_path)
+    base = [a_layer("system"), a_layer("libraries")]
+    first = cluster.push("layered:1", docker_archive(*base, a_layer("one"), name="layered:1"))
+    second = cluster.push("layered:2", docker_archive(*base, a_layer("two"), name="layered:2"))
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            executor.images.pushed.connect(cluster.node, lambda: False)
+            await executor.images.load_pushed(first)
+            cluster.served = 0
+            await executor.images.load_pushed(second)
+            assert cluster.served // LAYER_BYTES == (3 if USES_CONTAINERD_STORE else 1)
+            assert cluster.node.store.is_empty
+            assert len(bench.dockerd.inspect("layered:2")["RootFS"]["Layers"]) == 3
+            executor.images.collector.retained = {"layered:2"}
+            assert (await executor.images.collector.collect(0)).names == ("layered:1",)
+
+    run(scenario)

@@ -91,20 +91,24 @@ class DockerImageCache:
             log.warning("failed to list images, so the new image will not be removed when unused: reason=%s", error.message)
             return None
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
+    async def remove_unused(
+        self, retained: Set[str] | None, unused_seconds: float, *, last_copies: bool = False
+    ) -> CollectedImages:
         if not self._owned:
             return CollectedImages()
         owned, removed = dict(self._owned), []
+        needed = retained or frozenset()
         with translate_errors("agent.docker.image"):
             images, used = await self._call(Lane.CONTROL, _list_images), await self._call(Lane.CONTROL, _used_images)
             for id, entry in owned.items():
                 image = images.get(id)
                 if image is None or image.tags - entry.tags:  # a user has removed the image, or tagged it as their own
                     self._owned.pop(id, None)
-                elif id in used or id in retained or not retained.isdisjoint(image.names):
+                elif id in used or id in needed or not needed.isdisjoint(image.names):
                     self._owned[id] = msgspec.structs.replace(entry, used_at=time.time())
                 elif time.time() - entry.used_at >= unused_seconds:
-                    may_go = last_copies or await self._can_be_fetched(image, entry)
+                    is_released = entry.is_pushed and retained is not None
+                    may_go = last_copies or is_released or await self._can_be_fetched(image, entry)
                     if may_go and await self._remove(image):
                         self._owned.pop(id, None)
                         removed.append(image)

@@ -6,16 +6,19 @@ import asyncio
 import logging
 import os
 import tempfile
+from collections.abc import Sequence
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
-from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.image_cache import DockerImageCache
 from stackd.agent.executor.docker.local_images import DockerLocalImages
+from stackd.agent.executor.docker.present_layers import count_present_layers
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
@@ -92,14 +95,18 @@ class DockerImages:
         """Load the latest version of an image that a user uploaded directly to the cluster into Docker, unless it is already
         there. Raises StackdError.
         """
+        await self.pushed.load(image, self)
+
+    async def has_layers(self, diff_ids: Sequence[str]) -> list[bool]:
         with translate_errors("agent.docker.image"):
-            if await self._has(image):
-                return
-            async with self.pushed.archive(image) as archive:
-                if not await self._has(image):
-                    async with self._cache.adding(self.pushed.names_in(image), is_pushed=True):
-                        await self._load(archive, image.name if image.renamed else "")
-                    self._loaded.add(f"{image.name} {image.content}")
+            count = await asyncio.wrap_future(self._engine.submit(Lane.PULL, partial(count_present_layers, diff_ids=diff_ids)))
+        return [index < count for index in range(len(diff_ids))]
+
+    async def load_archive(self, archive: Path, image: PushedImage) -> None:
+        with translate_errors("agent.docker.image"):
+            async with self._cache.adding(self.pushed.names_in(image), is_pushed=True):
+                await self._load(archive, image.name if image.renamed else "")
+        self._loaded.add(f"{image.name} {image.content}")
 
     async def _load(self, archive: Path, name: str) -> None:
         """Load an archive into Docker. An OCI archive is converted if Docker rejects it, as the classic image store does."""
@@ -114,8 +121,9 @@ class DockerImages:
                     raise
                 await asyncio.wrap_future(self._engine.load(Path(f"/proc/self/fd/{file.fileno()}")))
 
-    async def _has(self, image: PushedImage) -> bool:
-        id = await asyncio.wrap_future(self._engine.image_id(image.name))
+    async def has_pushed(self, image: PushedImage) -> bool:
+        with translate_errors("agent.docker.image"):
+            id = await asyncio.wrap_future(self._engine.image_id(image.name))
         return bool(id) and (id.removeprefix("sha256:") in image.ids or f"{image.name} {image.content}" in self._loaded)
 
     async def pull_missing(self, spec: ContainerSpec, missing: DockerApiError) -> ContainerSpec:

@@ -26,16 +26,23 @@ class ProcessImageCache:
         self._pushed = pushed
         self._unavailable = UnavailableImages()
 
-    async def remove_unused(self, retained: Set[str], unused_seconds: float, *, last_copies: bool = False) -> CollectedImages:
+    async def remove_unused(
+        self, retained: Set[str] | None, unused_seconds: float, *, last_copies: bool = False
+    ) -> CollectedImages:
+        needed = retained or frozenset()
         until = time.time() - unused_seconds
         unused = [
             one.image
             for one in await asyncio.to_thread(self._store.list_images)
             if not (one.used_by or one.exited_tasks or one.image.is_loaded)
             and one.used_at <= until
-            and retained.isdisjoint(names_of(one.image))
+            and needed.isdisjoint(names_of(one.image))
         ]
-        names = {image.name for image in unused if last_copies or await self._can_be_fetched(image)}
+        names = set()
+        for image in unused:
+            is_released = image.from_cluster and retained is not None
+            if last_copies or is_released or await self._can_be_fetched(image):
+                names.add(image.name)
         if not names:
             return CollectedImages()
         removed, freed_bytes = await asyncio.to_thread(self._store.prune, unused_seconds=unused_seconds, among=names)

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -120,14 +120,19 @@ class ProcessImages:
         """Return the latest version of an image that a user uploaded directly to the cluster, downloading it into the local
         image store if necessary.
         """
-        image = await asyncio.to_thread(self.store.find, pushed.name)
-        if image is not None and image.id in pushed.ids:
-            return image
-        async with self.pushed.archive(pushed) as archive:
-            image = await asyncio.to_thread(self.store.find, pushed.name)
-            if image is None or image.id not in pushed.ids:  # another task may have loaded it meanwhile
-                await asyncio.to_thread(self._load_from, archive, pushed)
+        await self.pushed.load(pushed, self)
         return await asyncio.to_thread(self.store.find, pushed.name)
+
+    async def has_pushed(self, pushed: PushedImage) -> bool:
+        image = await asyncio.to_thread(self.store.find, pushed.name)
+        return image is not None and image.id in pushed.ids
+
+    async def has_layers(self, diff_ids: Sequence[str]) -> list[bool]:
+        present = await asyncio.to_thread(self.store.list_layers)
+        return [diff_id.removeprefix("sha256:") in present for diff_id in diff_ids]
+
+    async def load_archive(self, archive: Path, pushed: PushedImage) -> None:
+        await asyncio.to_thread(self._load_from, archive, pushed)
 
     def _load_from(self, archive: Path, pushed: PushedImage) -> None:
         from stackd.images.archive import load  # lazy import: most daemons never need it

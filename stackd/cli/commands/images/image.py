@@ -139,13 +139,13 @@ def push(invocation: Invocation, name: str, file: BinaryIO | None) -> None:
     fetch it immediately. Nodes that are down or join later fetch it when a task needs it. Services that use this image name get
     the new image in their next tasks.
     """
-    from stackd.cli.apply.uploads import upload_file
+    from stackd.cli.apply.uploads import upload_image_archive
     from stackd.cli.commands.images.push import export_image, make_seekable
 
     if not name and file is None:
         raise click.UsageError("specify an image, or an archive with --file")
     with export_image(invocation, name) if file is None else make_seekable(file) as archive, invocation.daemon() as daemon:
-        digest = upload_file(daemon, archive, invocation.show_progress)
+        digest = upload_image_archive(daemon, archive, invocation.show_progress)
         request = PushImagesRequest(content=digest, name=name if file is not None else "")
         found = daemon.call(PUSH_IMAGES, request).items
     print_list(invocation, "PushedImageList", found, lambda wide: _pushed_table(found, invocation.now()))

@@ -8,6 +8,9 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 
+LAYOUTS_LEVEL = 9
+"""Minimum feature level at which pushed images share their layers."""
+
 
 class SealedLogin(Record):
     """Image registry credentials, encrypted with the cluster key. `parts` names the kinds of credentials included."""
@@ -29,7 +32,8 @@ class PushedImage(Record):
 
     `content` identifies the stored image archive, and `ids` are its image IDs per platform. `renamed` is True if the archive
     does not contain this name. `stacks` is set if a user who is restricted to some stacks pushed it, and has the patterns of
-    the stacks that may run it.
+    the stacks that may run it. If `layout` is set, the managers store that content and the layers that it names in place of the
+    archive (`content.layout`).
     """
 
     needs_level: ClassVar[int] = 4
@@ -41,3 +45,4 @@ class PushedImage(Record):
     ids: tuple[str, ...] = ()
     renamed: bool = False
     stacks: Annotated[tuple[str, ...], since(6)] = ()
+    layout: Annotated[str, since(LAYOUTS_LEVEL)] = ""

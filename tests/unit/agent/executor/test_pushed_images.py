@@ -74,14 +74,17 @@ def test_task_setup_fails_if_no_manager_can_provide_an_image_uploaded_to_the_clu
     assert json.dumps(engine.logins) == "[]"
 
 
-@pytest.mark.parametrize("is_in_cluster", [True, False])
-def test_local_copy_of_a_pushed_image_is_garbage_collected_only_if_the_cluster_still_has_the_image(
-    tmp_path: Path, is_in_cluster: bool
+@pytest.mark.parametrize(
+    ("is_in_cluster", "retained", "is_removed"),
+    [(True, None, True), (False, None, False), (False, {WEB.name}, False), (False, set(), True)],
+)
+def test_last_copy_of_a_pushed_image_is_removed_only_once_the_leader_says_that_nothing_needs_it(
+    tmp_path: Path, is_in_cluster: bool, retained: set[str] | None, is_removed: bool
 ) -> None:
-    pushed, image, store = PushedImages(), Image(name=WEB.name, id=WEB.ids[0]), Mock()
+    pushed, image, store = PushedImages(), Image(name=WEB.name, id=WEB.ids[0], from_cluster=True), Mock()
     pushed.connect(carrier(tmp_path), lambda: False)
     pushed.apply((WEB,) if is_in_cluster else ())
     store.list_images.return_value = [Mock(image=image, used_by=(), exited_tasks=(), used_at=0)]
     store.prune.return_value = [image], 10
-    collected = asyncio.run(ProcessImageCache(store, RegistryLogins(), pushed).remove_unused(set(), 0))
-    assert collected.names == ((WEB.name,) if is_in_cluster else ())
+    collected = asyncio.run(ProcessImageCache(store, RegistryLogins(), pushed).remove_unused(retained, 0))
+    assert collected.names == ((WEB.name,) if is_removed else ())

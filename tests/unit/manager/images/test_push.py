@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from stackd.api.content import FetchContentRequest
 from stackd.api.control.images import PushImagesRequest, UnpushImageRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
@@ -20,11 +21,13 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.content.store import ContentStore
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.dispatcher.assignments import NodeAssignments
-from stackd.manager.images.content_replicator import needed_contents
+from stackd.manager.images import content_replicator
+from stackd.manager.images.content_replicator import ContentReplicator, needed_contents
 from stackd.manager.images.push import ImagePushHandlers
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.builders.manager import unseal
 from tests.support.images.archives import an_archive, docker_archive, image_config, tar_of
+from tests.support.images.layered import LayerCluster, a_layer
 
 FILES = tar_of({"a": b"1"})
 
@@ -74,5 +77,48 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
             with pytest.raises(Refused) as unknown:
                 await desk.unpush(UnpushImageRequest(name="shop/web:1"), ANN)
             assert unknown.value.code == "image.not_pushed"
+
+    asyncio.run(story())
+
+
+def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_image(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(content_replicator, "SWEEP_SECONDS", 0.01)
+    monkeypatch.setattr(content_replicator, "UNUSED_SECONDS", 0.0)
+    cluster = LayerCluster(tmp_path)
+    archives = [docker_archive(a_layer("base"), a_layer(f"code {number}"), name=f"web:{number}") for number in (1, 2)]
+
+    async def until_stored(count: int) -> None:
+        while len(list(cluster.node.store.directory.glob("?" * 64))) != count:
+            await asyncio.sleep(0.01)
+
+    async def story() -> None:
+        async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
+            await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+            replicated: list[str] = []
+
+            async def replicate(digests: Collection[str]) -> None:
+                replicated.extend(digests)
+
+            leader: Any = SimpleNamespace(store=cluster.store, replicate=replicate)
+            desk = ImagePushHandlers(leader, manager.writer)
+            assert (await desk.pushed(Empty(), ANN)).takes_layouts
+            for archive in archives:
+                await desk.push(PushImagesRequest(content=cluster.upload(archive)), ANN)
+            assert len(set(replicated)) == 5, "two layouts and three layers"
+
+            unused: Any = None
+            joined = ContentReplicator(cluster.node, manager.writer, unused, unused, unused)
+            running = asyncio.create_task(joined.run())
+            await until_stored(5)
+            await desk.unpush(UnpushImageRequest(name="web:1"), ANN)
+            await until_stored(3)
+            running.cancel()
+
+            (image,) = manager.view.cluster.images
+            assert (image.content, image.size_bytes) == (hashlib.sha256(archives[1]).hexdigest(), len(archives[1]))
+            pieces = joined.fetch(FetchContentRequest(digest=image.content, offset=1000), ANN)
+            assert b"".join([piece.data async for piece in pieces]) == archives[1][1000:]
 
     asyncio.run(story())
