@@ -16,6 +16,7 @@ from stackd.gitops.doubtful_files import doubtful_files
 from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, find_candidates, is_variant
 from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, services_in, yaml_root
 from stackd.gitops.patterns import pattern_for
+from stackd.gitops.production_files import FileChoice, choose_production_files
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
@@ -43,22 +44,32 @@ VariablesIn = Callable[[str], Mapping[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """The settings for a repository. By path, it has each stack's dialect, and why each `doubtful` file was left out."""
+    """The settings for a repository. By path, it has each stack's dialect, why each `doubtful` file was left out,
+    and why those in `left_out` aren't deployed.
+    """
 
     settings: SourceSettings
     dialects: Mapping[str, DialectChoice]
     doubtful: Mapping[str, str]
+    left_out: Mapping[str, str]
 
 
-def propose_settings(tree: SourceTree, root_name: str, variables_in: VariablesIn = lambda _folder: {}) -> Proposal:
-    """Propose the `.stackd.yaml` of a repository. It relies on no defaults, so it also suits an existing git source."""
+def propose_settings(
+    tree: SourceTree, root_name: str, variables_in: VariablesIn = lambda _folder: {}, given: tuple[str, ...] = ()
+) -> Proposal:
+    """Propose the `.stackd.yaml` of a repository. It relies on no defaults, so it also suits an existing git source. If files
+    are `given`, they are its only stack.
+    """
     paths = sorted(tree.paths())
-    lists, doubtful = _file_lists(tree, paths, variables_in)
-    files, inputs, skipped = _find_stacks(tree, paths, root_name, lists)
-    parts = {path for file in files for path in inputs[file.path] if path != file.path or file.is_declared}
-    unused = {path for path in paths if path not in parts and path not in skipped and not _is_example(path)}
-    doubtful = doubtful_files({path: _text(tree, path) for path in paths}, unused) | doubtful
-    files = [file for file in files if file.is_declared or file.path not in doubtful]
+    texts = {path: _text(tree, path) for path in paths}
+    choice = _given_files(texts, given) if given else _chosen_files(tree, texts, root_name, variables_in)
+    files, inputs, skipped = _find_stacks(tree, paths, root_name, choice.lists)
+    parts = _parts_of(files, inputs)
+    left_out = {path: why for path, why in choice.left_out.items() if path not in parts}
+    decided = {*parts, *skipped, *left_out}
+    doubtful = doubtful_files(texts, {path for path in paths if path not in decided and not _is_example(path)})
+    doubtful |= choice.doubtful
+    files = [file for file in files if file.is_declared or not (given or file.path in doubtful or file.path in left_out)]
     used = {path for file in files for path in inputs[file.path]}
     doubtful = {path: why for path, why in doubtful.items() if path not in used}
     dialects = dialects_of(tree, files, inputs, doubtful)
@@ -67,7 +78,32 @@ def propose_settings(tree: SourceTree, root_name: str, variables_in: VariablesIn
             doubtful[file.overrides[0]] = "is merged by Compose, but not by `docker stack deploy`"
             files[index] = replace(file, overrides=(), is_declared=True)
     settings = _settings_for(tree, files, _names(tree, files, inputs, variables_in), dialects)
-    return Proposal(_excluding_others(settings, tree, root_name, files, skipped), dialects, dict(sorted(doubtful.items())))
+    left_out = {path: why for path, why in left_out.items() if path not in used and path not in doubtful}
+    settings = _excluding_others(settings, tree, root_name, files, skipped)
+    return Proposal(settings, dialects, dict(sorted(doubtful.items())), left_out)
+
+
+def _given_files(texts: Mapping[str, bytes], given: tuple[str, ...]) -> FileChoice:
+    others = (path for path, text in texts.items() if path not in given and services_in(text))
+    return FileChoice([given], dict.fromkeys(others, "is not among the given files"))
+
+
+def _chosen_files(tree: SourceTree, texts: Mapping[str, bytes], root_name: str, variables_in: VariablesIn) -> FileChoice:
+    """Return the lists of files that COMPOSE_FILE gives, and elsewhere those that their names mark for production."""
+    paths = list(texts)
+    lists, doubtful = _file_lists(tree, paths, variables_in)
+    files, inputs, skipped = _find_stacks(tree, paths, root_name, lists)
+    merged = {path for file in files if not file.is_declared for path in file.overrides}
+    decided = {*(_parts_of(files, inputs) - merged), *doubtful, *skipped}
+    choice = choose_production_files(texts, (path for path in paths if path not in decided and not _is_example(path)))
+    choice.lists += lists
+    choice.doubtful |= doubtful
+    return choice
+
+
+def _parts_of(files: Iterable[StackFile], inputs: Mapping[str, Set[str]]) -> set[str]:
+    """Return the paths that belong to a stack without being one by themselves."""
+    return {path for file in files for path in inputs[file.path] if path != file.path or file.is_declared}
 
 
 def dialects_of(

@@ -18,9 +18,10 @@ from stackd.gitops.shared_objects import conflicts_between, share_networks, unde
 from stackd.gitops.snapshot import SourceTree, TreeFiles
 from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
+from stackd.spec.document import StackDocument
 from stackd.spec.load import LoadedStack, load_document
 from stackd.spec.load_context import LoadContext
-from stackd.spec.resolve.built_images import NEEDS_BUILD
+from stackd.spec.resolve.built_images import builds_in
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import External, ExternalKind, StackSpec
@@ -43,6 +44,14 @@ class SeededVolume:
 
 
 @dataclass(frozen=True, slots=True)
+class BuiltImage:
+    """The image `name` of a service with a `build` section, and the name that `docker compose build` gives it."""
+
+    name: str
+    compose_name: str
+
+
+@dataclass(frozen=True, slots=True)
 class StackNeeds:
     """The prerequisites for deploying a stack from git: allowlist entries, external objects, variables without a value, and
     files that git doesn't have. Of those, `secret_files` are env files and secrets, which may be committed encrypted. `errors`
@@ -60,7 +69,7 @@ class StackNeeds:
     """Those of `secret_files` that are named under `env_file`."""
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
-    images: tuple[str, ...] = ()
+    images: tuple[BuiltImage, ...] = ()
     has_loaded: bool = False
     differences: tuple[str, ...] = ()
     """The ways in which the deployment would differ from the checkout (`checkout_differences`)."""
@@ -188,9 +197,19 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.key)),
         env_files=tuple(_from_root(file, name) for error, name in missing.items() if ".env_file" in error.key),
         volumes=_seeded_volumes(file, spec),
-        images=tuple(one.subject for one in warnings if one.code == NEEDS_BUILD),
+        images=_built_images(spec, loaded.document),
         errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),
     )
+
+
+def _built_images(spec: StackSpec, document: StackDocument) -> tuple[BuiltImage, ...]:
+    builds = builds_in(document)
+    images = (
+        BuiltImage(service.task.container.image, document.services[service.name].image or f"{spec.name}-{service.name}".lower())
+        for service in spec.services
+        if service.name in builds and service.task.container.image
+    )
+    return tuple(dict.fromkeys(images))
 
 
 def denied_host_access(spec: StackSpec, allowed: Sequence[str]) -> list[tuple[str, HostAccess]]:

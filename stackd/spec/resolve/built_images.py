@@ -15,6 +15,11 @@ from stackd.spec.path_problems import PathProblems
 NEEDS_BUILD = "spec.image.unbuilt"
 
 
+def builds_in(document: StackDocument) -> dict[str, BuildDocument]:
+    """Return the `build` section of each service that has one."""
+    return {name: service.build for name, service in document.services.items() if service.build != BuildDocument()}
+
+
 def built_image_name(stack: str, service: str) -> str:
     """Return the name that Compose gives the image of a service that has a `build` section and no `image`."""
     return re.sub("[-_]+", "-", f"{stack}-{service}".lower())

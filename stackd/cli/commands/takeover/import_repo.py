@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -28,12 +29,26 @@ if TYPE_CHECKING:
     from stackd.gitops.stack_needs import SeededVolume, StackNeeds
 
 
-@click.command(epilog=example("stackd import repo .", "stackd import repo ~/homelab --dry-run -o json"))
+@click.command(
+    epilog=example(
+        "stackd import repo .",
+        "stackd import repo . -f compose.yaml -f compose.prod.yaml",
+        "stackd import repo ~/homelab --dry-run -o json",
+    )
+)
 @click.argument("folder", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    multiple=True,
+    metavar="FILE",
+    help="Deploy only the stack that these files make, merged in this order. Repeatable.",
+)
 @click.option("--dry-run", is_flag=True, help="Print the settings instead of writing .stackd.yaml.")
 @output_option("table", "json")
 @pass_invocation
-def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
+def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: bool) -> None:
     """Prepare a repository of Compose or Swarm files for deployment from git.
 
     Writes DIR/.stackd.yaml, unless it exists, and changes no other file. Says for which tool each stack was written and what it
@@ -52,7 +67,8 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
     exists = path.exists() or path.is_symlink()
-    proposed = propose_settings(tree, name, cache(partial(dotenv_variables, folder)))
+    given = tuple(dict.fromkeys(_path_in_repository(folder, file, set(tree.paths())) for file in files))
+    proposed = propose_settings(tree, name, cache(partial(dotenv_variables, folder)), given)
     proposal = settings_document(proposed.settings)
     settings, problems = load_settings(DirectoryFiles(folder)) if exists else (read_settings(yaml_text(proposal).encode()), ())
     if problems:
@@ -65,7 +81,8 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         for path, why in proposed.doubtful.items()
         if path not in used and not ((overlay := as_overlay(path)) and overlay.environment in settings.environments)
     }
-    if not found.files and not doubtful:
+    left_out = {path: why for path, why in proposed.left_out.items() if path not in used}
+    if not (found.files or doubtful or left_out):
         raise NotFound(
             "cli.files.none",
             f"no Compose file in {folder}",
@@ -80,6 +97,7 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
     skipped = {path: without_exclude.skipped.get(path, reason) for path, reason in found.skipped.items()}  # the real reasons
     skipped |= {path: why for path, why in doubtful.items() if path in skipped}
+    skipped |= left_out
     steps = list(_steps(folder, stacks)) if stacks else []
     if invocation.as_json:
         report = {
@@ -101,6 +119,17 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         click.echo(yaml_text(proposal), nl=False)
     for title, commands in steps:
         click.echo("\n".join((f"\n# {title}", *commands)))
+
+
+def _path_in_repository(folder: Path, file: str, paths: Container[str]) -> str:
+    """Return the path of a file that `-f` names, from the working directory or else from `folder`. Raises NotFound."""
+    for start in (Path(), folder):
+        file_path = start / file
+        path = os.path.relpath(file_path.parent.resolve() / file_path.name, folder.resolve())
+        if path in paths:
+            return path
+    hint = "name a YAML file in the repository that git doesn't ignore"
+    raise NotFound("cli.files.none", f"cannot import {file}: {folder} has no such Compose file", hint=hint)
 
 
 def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeeds]:
@@ -132,7 +161,7 @@ def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
         "external_configs": one.externals(ExternalKind.CONFIG),
         "variables": one.variables,
         "files_not_in_git": one.files,
-        "images_to_build": one.images,
+        "images_to_build": [image.name for image in one.images],
         "middlewares": one.file_middlewares(),
     }
 
@@ -174,6 +203,7 @@ def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> 
         yield "\nLeft out, because it is unclear how they are deployed:"
         yield from (f"  {path} {reason}" for path, reason in doubtful.items())
         yield "To deploy them, add `stacks: {NAME: {files: [BASE, OVERLAY]}}` to .stackd.yaml, and run this command again."
+        yield "For a single stack, remove .stackd.yaml instead, and add `-f BASE -f OVERLAY` to this command."
 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
@@ -205,15 +235,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
             *(f"{git} add --force {shlex.quote(path)}" for path in files),
         ],
-        "Build these images, and push them to the cluster. Repeat this whenever their source files change.": [
-            command
-            for one in stacks
-            if one.images
-            for command in (
-                f"docker compose -f {' -f '.join(map(shown, one.paths))} -p {one.spec.name} build",
-                *(f"stackd image push {shlex.quote(image)}" for image in one.images),
-            )
-        ],
+        _BUILD: [command for stack in stacks for command in _build_commands(folder, stack)],
         _COPY_DATA: [_copy_command(folder, volume) for one in stacks for volume in one.volumes],
         "Check, commit and push, then deploy.": [
             f"stackd validate --git -f {shown('.')}",
@@ -224,9 +246,37 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
     return ((title, commands) for title, commands in steps.items() if commands)
 
 
+_BUILD = """\
+Build these images and push them, unless a pipeline does that. `git push` builds nothing, so after each change of their
+# code, repeat this and run `stackd restart STACK`. That can't be rolled back, and runs no migration. For both, write
+# `image: NAME:TAG`, give each build a new tag, and commit it with `stackd image set`."""
+
 _COPY_DATA = """\
 To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.
 # A volume with data is not filled from git. Without Docker, copy to DATA_DIR/process/volumes/VOLUME/_data instead."""
+
+
+def _build_commands(folder: Path, stack: StackNeeds) -> Iterator[str]:
+    """Yield the commands that build a stack's images, and push each to the registry that it names, or else to the cluster."""
+    from stackd.images.logins import registry_of
+    from stackd.images.reference import DEFAULT_REGISTRY
+
+    if not stack.images:
+        return
+    files = (word for path in stack.paths for word in ("-f", str(folder / path)))
+    yield shlex.join(("docker", "compose", *files, "-p", stack.spec.name, "build"))
+    for image in stack.images:
+        if image.compose_name != image.name:
+            yield shlex.join(("docker", "tag", image.compose_name, image.name))
+        if registry_of(image.name) in ("", DEFAULT_REGISTRY) or image.name in _never_pulled(stack):
+            yield shlex.join(("stackd", "image", "push", image.name))
+        else:
+            yield shlex.join(("docker", "push", image.name))
+
+
+def _never_pulled(stack: StackNeeds) -> set[str]:
+    containers = (service.task.container for service in stack.spec.services)
+    return {container.image for container in containers if container.pull_policy == "never"}
 
 
 def _create_command(stacks: Sequence[StackNeeds], kind: ExternalKind, name: str) -> str:

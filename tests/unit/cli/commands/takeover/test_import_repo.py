@@ -228,7 +228,25 @@ FOR_SWARM = app("deploy: {mode: global}")
         ({"a/compose.deploy.yml": STACK, "a/compose.prod.yml": STACK}, [], "a/compose.deploy.yml a/compose.prod.yml"),
         ({"a/compose.dev.yml": STACK, "a/compose.prod.yml": STACK}, ["a/compose.prod.yml"], ""),
         ({"a.yml": STACK, "live.yml": OVERLAY, "b.yml": STACK.replace("app:", "db:")}, ["b.yml"], "a.yml live.yml"),
-        ({"a/compose.yml": STACK, "a/compose.prod.yml": OVERLAY}, ["a/compose.yml"], "a/compose.prod.yml"),
+        ({"a/compose.yml": STACK, "a/compose.live.yml": OVERLAY}, ["a/compose.yml"], "a/compose.live.yml"),
+        ({"a/compose.yml": STACK, "a/compose.prod.yml": OVERLAY}, ["a/compose.yml a/compose.prod.yml"], ""),
+        (
+            {"compose.yml": STACK, "compose.override.yml": OVERLAY, "compose.prod.yml": STACK},
+            ["compose.yml compose.prod.yml"],
+            "",
+        ),
+        ({"docker-compose.yml": STACK, "docker-compose-production.yml": STACK}, ["docker-compose-production.yml"], ""),
+        ({"compose.yml": STACK, "compose.prod.yml": STACK.replace("app:", "db:")}, [], "compose.prod.yml compose.yml"),
+        (
+            {"compose.yml": STACK, "compose.prod.yml": OVERLAY, "compose.production.yml": OVERLAY},
+            [],
+            "compose.prod.yml compose.production.yml compose.yml",
+        ),
+        ({"a/compose.yml": STACK, "a/prod-db.compose.yml": STACK}, ["a/compose.yml", "a/prod-db.compose.yml"], ""),
+        ({"compose.yml": "include: [compose.prod.yml]", "compose.prod.yml": STACK}, ["compose.yml"], ""),
+        ({"compose.yml": STACK, "docker-compose-dev.yml": STACK, "local.yml": STACK}, ["compose.yml"], ""),
+        ({"a/web.yml": STACK, "a/web.override.sample.yml": OVERLAY, "a/example-tls.yml": OVERLAY}, ["a/web.yml"], ""),
+        ({"web.yml": STACK, "dev-tools.yml": STACK.replace("app:", "db:")}, ["dev-tools.yml", "web.yml"], ""),
         ({"compose.yml": FOR_SWARM, "compose.override.yml": OVERLAY}, ["compose.yml"], "compose.override.yml"),
         (
             {"compose.yml": "include:\n- a/x.yml\n# - ./b/compose.yml\n", "a/x.yml": STACK, "b/compose.yml": STACK},
@@ -285,3 +303,38 @@ def test_invented_names_leave_room_for_the_services(stackd, tmp_path):
     text = STACK.replace("app:", "s" * 30 + ":")
     _, report = imported(stackd, tmp_path, {f"{'x' * 40}{site}/proxy/compose.yml": text for site in "ab"})
     assert len({one["name"] for one in report["stacks"] if one["admitted"]}) == 2
+
+
+def test_given_files_are_the_only_stack(stackd, tmp_path):
+    files = {"compose.yml": STACK, "deploy/base.yml": STACK, "deploy/live.yml": OVERLAY, "tools/compose.yml": STACK}
+    path = Layout(files, ()).create(tmp_path / "repo").path
+    missing = stackd("import", "repo", str(path), "-f", "deploy/absent.yml")
+    assert (missing.code != 0, "has no such Compose file" in missing.err) == (True, True)
+    done = stackd("import", "repo", str(path), "-f", str(path / "deploy/base.yml"), "-f", "deploy/live.yml", "-o", "json")
+    report = json.loads(done.out)
+    assert [stack["files"] for stack in report["stacks"]] == [["deploy/base.yml", "deploy/live.yml"]]
+    assert {file["path"] for file in report["skipped"]} == {"compose.yml", "tools/compose.yml"}
+    assert stackd("validate", "--git", "-f", str(path)).code == 0
+
+
+def test_steps_cover_every_image_that_must_be_built(stackd, tmp_path):
+    text = """\
+x-app: &app {build: ., restart: always}
+services:
+  web: {<<: *app}
+  mail_worker: {<<: *app}
+  api: {<<: *app, image: backend}
+  cron: {<<: *app, image: backend}
+  docs: {<<: *app, image: "registry.example.org/docs:1"}
+  db: {image: postgres, restart: always}
+"""
+    checkout, report = imported(stackd, tmp_path, {"shop/compose.yaml": text})
+    build, *others = (command for command in report["commands"] if command.startswith(("docker", "stackd image")))
+    assert build == f"docker compose -f {checkout.path}/shop/compose.yaml -p shop build"
+    assert others == [
+        "stackd image push backend",
+        "docker push registry.example.org/docs:1",
+        "docker tag shop-mail_worker shop-mail-worker",
+        "stackd image push shop-mail-worker",
+        "stackd image push shop-web",
+    ]
