@@ -10,7 +10,7 @@ import asyncio
 import posixpath
 import re
 import time
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.ancestry import CommitGraph, descends_from
+from stackd.gitops.build_contexts import changed_code
 from stackd.gitops.cluster_file import with_cluster_file
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
@@ -28,7 +29,7 @@ from stackd.gitops.mount_packing import MountPacker, MountStore
 from stackd.gitops.reader import StackReader
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
-from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot, StacksOf
+from stackd.gitops.snapshot import ChangedCode, Preview, ReadResult, SourceSnapshot, StacksOf
 from stackd.spec.load import LoadedStack
 from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
@@ -213,7 +214,25 @@ class GitSource:
                 trees[missing] = await self._git.tree_id(self._wanted, missing)
             return bool(trees[other]) and trees[other] == trees[commit.id]
 
-        return replace(snapshot, has_files_of=has_files_of)
+        changes: dict[str, Sequence[ChangedCode]] = {}
+
+        async def code_changed_since(other: str) -> Sequence[ChangedCode]:
+            if other not in changes:  # a client that waits for the result asks again and again
+                changes[other] = await self._changed_code(other, entries, snapshot.stacks)
+            return changes[other]
+
+        has_builds = any(stack.builds for stack in snapshot.stacks)
+        return replace(snapshot, has_files_of=has_files_of, code_changed_since=code_changed_since if has_builds else None)
+
+    async def _changed_code(
+        self, earlier: str, entries: Mapping[str, TreeEntry], stacks: Sequence[LoadedStack]
+    ) -> Sequence[ChangedCode]:
+        def compare(earlier_entries: Mapping[str, TreeEntry]) -> list[ChangedCode]:
+            with self._git.blobs() as blobs:
+                return changed_code(GitTree(entries, blobs), self._path, earlier_entries, stacks)
+
+        earlier_entries = await self._stored_tree(earlier)
+        return () if earlier_entries is None else await asyncio.to_thread(compare, earlier_entries)
 
     def _snapshot_from(self, reading: ReadResult, entries: Mapping[str, TreeEntry], commit: Commit) -> SourceSnapshot:
         warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))
@@ -241,10 +260,14 @@ class GitSource:
         return set((names | {one.file: one.spec.name for one in found.stacks}).values())
 
     async def _stacks_at(self, commit: str) -> StacksOf | None:
+        entries = await self._stored_tree(commit)
+        return None if entries is None else partial(self._stacks_of, entries)
+
+    async def _stored_tree(self, commit: str) -> Mapping[str, TreeEntry] | None:
         if not _COMMIT_ID.fullmatch(commit):
             return None
         try:
-            return partial(self._stacks_of, await self._git.tree(commit))
+            return await self._git.tree(commit)
         except StackdError as error:
             if error.code != "source.git.failed":
                 raise

@@ -183,6 +183,7 @@ class SourceRunner:
     ) -> None:
         self.name = name
         self._mounted = mounted
+        self.snapshot: SourceSnapshot | None = None
         self.polled_at = Instant(0)
         """The time at which the last poll of the repository or directory ended, whatever its result. It is kept in memory
         because most polls find no change and write nothing to the cluster state.
@@ -302,6 +303,7 @@ class SourceRunner:
                 if precondition is not None and precondition.commit != snapshot.label:
                     return StalePlan()
                 is_known, self._seen = snapshot.label == self._seen, snapshot.label
+                self.snapshot = snapshot
                 self._warnings = _warnings_of(snapshot)
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
@@ -487,6 +489,11 @@ class SourceRunners:
         """Stop syncing a GitOps source, and wait until its current poll has ended."""
         self._runners.pop(name, None)
         await self._cancel(name)
+
+    def last_snapshot(self, name: str) -> SourceSnapshot | None:
+        """Return what a source's last successful poll has read, if this manager has polled it."""
+        runner = self._runners.get(name)
+        return runner.snapshot if runner is not None else None
 
     def last_polls(self) -> dict[str, Instant]:
         """Return the time at which each GitOps source was last polled, by name."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
@@ -38,6 +38,14 @@ class BrokenStack:
     digest: str = ""
 
 
+class ChangedCode(NamedTuple):
+    """The changed `paths` that a service of a stack is built from, from the top of the repository."""
+
+    stack: str
+    service: str
+    paths: tuple[str, ...]
+
+
 @dataclass(frozen=True)
 class SourceSnapshot:
     """The stacks that a GitOps repository or directory defines at one point in time.
@@ -49,6 +57,8 @@ class SourceSnapshot:
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
     - `descends_from`: tells whether a given commit is among this one's recent ancestors. None for a directory.
     - `has_files_of`: tells whether a given recent commit has exactly the same files. None for a directory.
+    - `code_changed_since`: returns what its services' `build` contexts have changed since a given commit, if that is still
+      stored. None for a directory, and if no service has a `build` section.
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
@@ -94,6 +104,7 @@ class SourceSnapshot:
     has_files_of: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
+    code_changed_since: Callable[[str], Awaitable[Sequence[ChangedCode]]] | None = field(default=None, compare=False)
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:

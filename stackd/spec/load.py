@@ -44,7 +44,7 @@ from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.read.defaults import includes_defaults, written_defaults
-from stackd.spec.resolve.built_images import built_image_name
+from stackd.spec.resolve.built_images import builds_in, built_image_name
 from stackd.spec.resolve.stack import resolve, stack_name
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
@@ -126,10 +126,9 @@ class LoadedStack:
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
     loaded = load_document(text, around, overrides)
-    builds = {
-        name: one.build for name, one in loaded.document.services.items() if around.builds and one.build != BuildDocument()
-    }
-    resolved = resolve(_with_built_images(loaded, builds), loaded.around, loaded.sources, loaded.problems)
+    builds = builds_in(loaded.document)
+    document = _with_built_images(loaded, builds) if around.builds else loaded.document
+    resolved = resolve(document, loaded.around, loaded.sources, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
     side_files = tuple(sorted(loaded.side_files | resolved.side_files))
     return LoadedStack(

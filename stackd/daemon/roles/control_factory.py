@@ -101,6 +101,7 @@ class ControlFactory:
             tags=tags,
             planner=manager.planner,
             usage=manager.usage,
+            last_snapshot=following.last_snapshot,
         )
 
     @property

@@ -259,6 +259,9 @@ class SourceController:
                 break  # the plan has been carried out, so a repetition would find it stale
         return None
 
+    def last_snapshot(self, source: str) -> SourceSnapshot | None:
+        return self._sources.last_snapshot(source)
+
     def last_polls(self) -> Mapping[str, Instant]:
         return self._sources.last_polls()
 

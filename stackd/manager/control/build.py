@@ -42,7 +42,7 @@ from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.rehearsal.handlers import RehearsalHandlers
-from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.commit_results import CommitHandlers, LastSnapshot
 from stackd.manager.sources.deployer import Replicate, SourceDeployer
 from stackd.manager.sources.drift_handlers import DriftHandlers
 from stackd.manager.sources.handlers import SourceHandlers
@@ -81,6 +81,7 @@ class Control(DaemonHandlers):
         tags: TagResolver | None = None,
         planner: SourcePlanner | None = None,
         usage: UsageMonitor | None = None,
+        last_snapshot: LastSnapshot = lambda _source: None,
     ) -> None:
         """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
         shuts the daemon down.
@@ -121,7 +122,7 @@ class Control(DaemonHandlers):
             ActionHandlers(writer, plans, planner, sources, revisions),
             DriftHandlers(writer, sealer, planner, off_loop),
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
-            CommitHandlers(writer, planner),
+            CommitHandlers(writer, planner, last_snapshot),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Callable, Iterable, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from stackd.api.control.commits import COMMIT_RESULT, RETRY_COMMIT, CommitResult
 from stackd.api.control.revisions import RemainsView
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
+from stackd.api.views import WarningView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.waiting import RESUMPTION
 from stackd.engine.admit.inputs import FreeStacks, SuspendSource
@@ -28,6 +29,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.sources.retries import check_windows_open, stacks_to_retry
+from stackd.manager.sources.unbuilt_code import unbuilt_code_warnings
 from stackd.manager.views.commits import (
     UNSUCCESSFUL,
     Focus,
@@ -39,6 +41,9 @@ from stackd.manager.views.commits import (
 from stackd.manager.views.rejected_values import rejected_value_warnings
 from stackd.manager.views.remains import remains_of
 from stackd.manager.views.results import changed_stacks
+
+LastSnapshot = Callable[[str], SourceSnapshot | None]
+"""Returns what the last poll of a source has read."""
 
 SEARCHES_KEPT = 100
 """Number of searches in git that are remembered, because each waiting client repeats its request."""
@@ -57,7 +62,8 @@ class _Search(NamedTuple):
 class CommitHandlers:
     """RPC handlers that report the result of one commit, and try it again."""
 
-    def __init__(self, writer: Writer, planner: SourcePlanner) -> None:
+    def __init__(self, writer: Writer, planner: SourcePlanner, last_snapshot: LastSnapshot = lambda _source: None) -> None:
+        self._last_snapshot = last_snapshot
         self._writer = writer
         self._planner = planner
         self._searches: dict[tuple[Source, str, tuple[str, ...]], _Search] = {}
@@ -73,7 +79,8 @@ class CommitHandlers:
         result = await self._find(source, request, asked)
         visible = [stack for stack in result.stacks or () if caller.limit is None or caller.limit.covers(stack)]
         warnings = rejected_value_warnings(self._writer.view, visible, result.included_in or result.commit)
-        result = replace(result, warnings=tuple(warnings), remains=_remains(self._writer.view, result, caller))
+        unbuilt = await self._unbuilt_warnings(source, result, request, caller)
+        result = replace(result, warnings=(*warnings, *unbuilt), remains=_remains(self._writer.view, result, caller))
         if caller.limit is None:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
@@ -81,6 +88,17 @@ class CommitHandlers:
             result = replace(result, failed_stack="", failed_source="")
         evidence = tuple(one for one in result.evidence if access.owns_name(one.task))
         return replace(result, evidence=evidence, services=tuple(filter(access.owns_service, result.services)))
+
+    async def _unbuilt_warnings(
+        self, source: Source, result: CommitResultView, request: CommitResultRequest, caller: Caller
+    ) -> list[WarningView]:
+        snapshot = self._last_snapshot(source.name)
+        if snapshot is None or snapshot.label != (result.included_in or result.commit):
+            return []
+        stacks = set(request.stacks or snapshot.stack_names())
+        if caller.limit is not None:
+            stacks = set(filter(caller.limit.covers, stacks))
+        return await unbuilt_code_warnings(self._writer.view, source.name, snapshot, stacks)
 
     @handles(RETRY_COMMIT)
     async def retry(self, request: CommitResultRequest, caller: Caller) -> Retried:
