@@ -30,7 +30,7 @@ from stackd.api.content import (
 )
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
-from stackd.base.errors import StackdError, Unavailable
+from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.fetcher import ContentFetcher
 from stackd.content.layout import open_joined, stored_layout
@@ -105,6 +105,8 @@ class ContentReplicator:
         self._missing: set[str] = set()
         self._layers: dict[str, tuple[str, ...]] = {}
         """The layers of each pushed image's layout that this manager has."""
+        self._has_unreadable_layout = False
+        """True while it is unknown which layers are needed, so that nothing may be deleted."""
         self._changed = asyncio.Event()
         writer.listen(self._notice)
 
@@ -194,7 +196,7 @@ class ContentReplicator:
             if layers := await self._read_new_layouts():
                 self._missing |= layers
                 continue
-            if _now() - swept_at >= SWEEP_SECONDS:
+            if _now() - swept_at >= SWEEP_SECONDS and not self._has_unreadable_layout:
                 swept_at = _now()
                 needed = needed_contents(self._writer.view).union(*self._layers.values())
                 self._missing &= needed
@@ -207,10 +209,14 @@ class ContentReplicator:
         """Bring `_layers` up to date with the pushed images, and return the layers of the layouts that were not read before."""
         layouts = {image.layout for image in self._pushed_images() if image.layout}
         found: set[str] = set()
-        for digest in layouts - self._layers.keys() - self._missing:
+        self._has_unreadable_layout = False
+        for digest in layouts - self._layers.keys():
             try:
                 self._layers[digest] = (await asyncio.to_thread(stored_layout, self.store, digest)).digests
+            except NotFound:
+                continue  # it is still being fetched
             except (StackdError, OSError) as error:
+                self._has_unreadable_layout = True
                 log.warning("failed to read the layout of an image: digest=%s reason=%s", digest[:12], error)
             else:
                 found.update(self._layers[digest])

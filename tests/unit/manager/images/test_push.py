@@ -9,6 +9,7 @@ from collections.abc import Collection
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -115,6 +116,12 @@ def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_
             await desk.unpush(UnpushImageRequest(name="web:1"), ANN)
             await until_stored(3)
             running.cancel()
+
+            with monkeypatch.context() as patch:
+                patch.setattr(content_replicator, "stored_layout", Mock(side_effect=OSError("too many open files")))
+                restarted = ContentReplicator(cluster.node, manager.writer, unused, unused, unused)
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(restarted.run(), 0.2)
 
             (image,) = manager.view.cluster.images
             assert (image.content, image.size_bytes) == (hashlib.sha256(archives[1]).hexdigest(), len(archives[1]))
