@@ -10,7 +10,7 @@ from stackd.base.records import Pairs
 from stackd.spec.stack import TaskSpec
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@dataclass(frozen=True, slots=True)
 class ImagePin:
     """A registry's `digest`, or the `local_ids` of an image that exists only on nodes, by node ID. It is false if it has
     neither, and each node then uses its own tag.

@@ -65,6 +65,12 @@ def _runs_same_build(view: View, service: Service, before: TaskSpec, own: Revisi
     return has_run_before or has_older_tasks
 
 
+def _has_local_image(view: View, name: str) -> bool:
+    service = view.service_named(name)
+    row = view.specs.get(service.submitted.spec) if service is not None else None
+    return row is not None and bool(row.spec.container.local_ids)
+
+
 def _pushed_image(view: View, image: str) -> PushedImage | None:
     images = view.cluster.images if view.cluster is not None else ()
     return next((pushed for pushed in images if pushed.name == normalize_image_name(image)), None)
@@ -79,6 +85,8 @@ def _warning(view: View, image: str, changes: dict[str, ChangedCode]) -> Warning
     )
     if _pushed_image(view, image) is not None:
         hint = f"build the image, then run `stackd image push {image}` and `stackd restart {' '.join(services)}`"
+    elif _has_local_image(view, services[0]):
+        hint = f"build the image on its nodes, then run `stackd service update --override --image {image} {services[0]}`"
     else:
         hint = "build the image under a new tag, and commit that tag with `stackd image set`"
     return WarningView(message=message, hint=hint)

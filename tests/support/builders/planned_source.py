@@ -45,7 +45,7 @@ class PlannedSource:
         self.commits: dict[str, dict[str, str]] = {}
         self.variables: dict[str, str] = {}
         self._archives: dict[str, dict[str, bytes]] = {}
-        self._tags = TagResolver(lambda: manager.view, manager._ask)
+        self._tags = TagResolver(lambda: manager.view, manager._ask, find_copies=manager._find_copies)
         self.planner = SourcePlanner(manager.writer, manager.key, self._tags, self, at_once)
 
     async def add(self, location: str = "x", **settings) -> PlannedSource:

@@ -8,15 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from stackd.api.control.service import UPDATE, UpdateRequest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import ForceUpdate, SetImages
 from stackd.engine.state.values import SYSTEM, PushedImage
 from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.snapshot import ChangedCode
 from stackd.manager.sources.unbuilt_code import unbuilt_code_warnings
-from tests.support.builders.live_manager import LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource
 from tests.support.builders.sources import Repository
+from tests.unit.manager.deploy.test_local_builds import NEW, OLD, TAG, build
 
 COMPOSE = """\
 services:
@@ -113,5 +115,21 @@ def test_code_is_unbuilt_until_tasks_run_a_later_push_of_its_tag() -> None:
         await push_image()
         await source.push({"app.py": "3", **stack("web:1", 3)})
         assert await hints(source) == [], "the image was pushed first, and the commit has replaced the tasks"
+
+    play(story)
+
+
+def test_code_is_unbuilt_until_the_hinted_command_deploys_a_new_local_build() -> None:
+    async def story(manager: LiveManager) -> None:
+        source = await PlannedSource(manager).add()
+        manager.local_images.add(TAG)
+        build(manager, OLD)
+        await source.push(stack(TAG))
+        await source.push({"app.py": "2"})
+        (hint,) = await hints(source)
+        assert f"service update --override --image {TAG} shop_web" in hint
+        build(manager, NEW)
+        await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", image=TAG, override=True), ANN)
+        assert await hints(source) == []
 
     play(story)
