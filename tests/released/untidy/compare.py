@@ -53,6 +53,13 @@ WRONG_RESULTS = (
         ("waits",),
         harm="It stopped the old task for any silent successor. A slow or hung one took the service down, with exit code 0.",
     ),
+    WrongResult(
+        "b6e8b90",
+        "database-in-a-folder",
+        ("drain", "lost node"),
+        ("stays down", "waiting of shop_db"),
+        harm="It started the database on another node in an empty folder, which then took writes in place of the real data.",
+    ),
     *(
         WrongResult(
             commit,
