@@ -223,3 +223,11 @@ def test_change_of_the_cluster_updates_the_plan_without_fetching_the_pull_reques
 
     with forge_server("gitea") as forge:
         play(story)
+
+
+def test_comment_that_is_too_long_for_a_forge_counts_the_lines_that_it_leaves_out() -> None:
+    lines = tuple(f"environment.NAME_{number}: (unset) -> (hidden)" for number in range(5000))
+    text = comment_text("", "main", PlanReport(Outcome.DONE, "1 to update", lines), ())
+    shown = text.count("environment.NAME_")
+    assert len(text) < 65_536
+    assert f"and {len(lines) - shown} more lines" in text

@@ -229,6 +229,17 @@ def test_file_that_is_moved_to_an_environment_loses_the_clusters_key_for_good(ke
     assert "keygen --environment other" in keeper("secret", "encrypt", str(path), "--environment", "other").err
 
 
+def test_file_of_an_environment_names_who_can_use_it(keeper: CliRunner, tmp_path: Path) -> None:
+    key = FileKeyView(recipient=age.recipient_of(MINE), created_at=None)
+    live = EnvironmentKeyView(name="live", keys=(key,), sources=("ops",), users=("ann",))
+    other = EnvironmentKeyView(name="other", keys=(), users=("bob",))
+    keeper.control.handlers[ENVIRONMENT_KEYS] = lambda _: EnvironmentKeys(items=(live, other))
+    path = tmp_path / ".env.live"
+    path.write_text("PW=hunter2\n")
+    said = keeper("secret", "encrypt", str(path), "--environment", "live").err
+    assert "It can be used by admins, source ops, user ann." in said
+
+
 def test_encrypted_copy_keeps_only_the_listed_names_plain_and_remembers_them(keeper: CliRunner, tmp_path: Path) -> None:
     plain = tmp_path / ".env"
     copy = tmp_path / ".env.enc"
