@@ -1,14 +1,14 @@
 """One sequence of operations on one shape: it begins with a converged stack, and ends with a corrected file."""
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import NamedTuple
 
 from stackd.api.control.service import HISTORY, HistoryRequest
 from tests.explore.operations import OPERATIONS, PROMOTION_SECONDS, NotApplicable, correct, install
 from tests.explore.shapes import SOURCE, STACK, WEB
 from tests.explore.witness import Witness
-from tests.explore.world import KILLED, NODES, REPORT_SECONDS
+from tests.explore.world import CRASHED, KILLED, NODES, REPORT_SECONDS
 
 MID_FLIGHT_SECONDS = 4
 """By then, a migration is running, or one replica is replaced and the next is starting."""
@@ -246,12 +246,29 @@ class Run:
                 until = max(until, process.healthy_at + period + REPORT_SECONDS)
         return until
 
+    def _crash_loops_end_at(self):
+        """Return when each good program that has crashed twice will have run twice as long as it did then.
+
+        Before that, nobody can tell whether it keeps crashing.
+        """
+        run_times = defaultdict(list)
+        until = 0
+        for process in self.world.processes():
+            earlier = run_times[process.slot, process.build]
+            is_serving = process.exit_code is None and process.healthy_at <= self.world.now()
+            if process.exit_code in (KILLED, CRASHED):
+                earlier.append(max(process.ended_at - process.healthy_at, 0))
+            elif len(earlier) >= 2 and is_serving and process.build.is_good:
+                until = max(until, process.healthy_at + 2 * max(earlier[-2:]) + REPORT_SECONDS)
+        return until
+
     async def settle(self, quiet_seconds=None):
         """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""
         if self.is_settled:
             return
         quiet_seconds = quiet_seconds or self._quiet_seconds
         while self.world.now() < self._busy_until + PATIENCE_SECONDS + 4 * self.shape.delay:
+            self._busy_until = max(self._busy_until, self._crash_loops_end_at())
             if self._quiet[1] >= quiet_seconds and self.world.now() >= max(self._busy_until, self._watched_until()):
                 break
             await self.wait(1)

@@ -67,6 +67,7 @@ SCENARIOS = {
     "moved-data restore-cluster stop": "a stop reaches a task that the restored cluster doesn't know",
     "usual.volume partition +good": "a release takes effect when the node with its data is back",
     "usual.defaults.volume good 2+unpullable": "a task that is still starting isn't stopped for an image that can't be pulled",
+    "usual.defaults kill-task kill-task": "a service is healthy again once it has outlived its two crashes",
     "usual empty stop rollback": "a rollback to the same files rejects nothing",
     "rolling-back crash git-revert": "a stack that runs what git says is healthy, also after a rollback",
     "rolling-back good stack-rollback readme": "a README commit doesn't succeed while a rollback holds its stack",
