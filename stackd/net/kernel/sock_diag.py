@@ -1,4 +1,4 @@
-"""Listening TCP sockets of a network namespace, from sock_diag(7).
+"""TCP sockets of a network namespace, from sock_diag(7).
 
 /proc/net/tcp has the same information, but reading it scans all connections of the host, which takes milliseconds. The
 messages are encoded here, because starting tasks are polled and pyroute2 is slow (docs/design/020-netlink.md).
@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import struct
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import NamedTuple
 
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.codec import DUMP, HEADER_BYTES, raw_message
@@ -18,11 +19,83 @@ _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
 _TCP_LISTEN = 10
 
-_REQUEST = struct.Struct("=BBxxI48x")
-"""`inet_diag_req_v2`: the family, the protocol and the states."""
+_TCP_ESTABLISHED = 1
+_TCP_OPEN = sum(1 << state for state in (_TCP_ESTABLISHED, 4, 8, 9, 11))
+"""The states in which data can still be sent: also FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING."""
+
+_INET_DIAG_INFO = 2
+
+_REQUEST = struct.Struct("=BBBxI48x")
+"""`inet_diag_req_v2`: the family, the protocol, the wanted attributes and the states."""
+
+_ENDS = struct.Struct("!BB2xHH16x16s")
+"""The start of `inet_diag_msg`: the family, the state, the local and the remote port, and the remote address."""
+
+_QUEUES = struct.Struct("=56xII8x")
+"""All of `inet_diag_msg`, for the unread and the unacknowledged bytes."""
+
+_ATTRIBUTE = struct.Struct("=HH")
+
+_TCP_INFO = struct.Struct("=44xI4xI64xQQ")
+"""The start of `tcp_info`: `last_data_sent`, `last_data_recv`, `bytes_acked` and `bytes_received`."""
 
 _LISTENER = struct.Struct("!B3xH2x16s")
 """The start of `inet_diag_msg`: the family, the local port and the local address."""
+
+
+class Connection(NamedTuple):
+    """One end of a TCP connection. `port` is its own."""
+
+    port: int
+    peer: tuple[IPv4Address | IPv6Address, int]
+    is_established: bool
+    unread_bytes: int
+    unacknowledged_bytes: int
+    sent_ago_ms: int
+    received_ago_ms: int
+    acknowledged_bytes: int
+    received_bytes: int
+
+    @property
+    def queued_bytes(self) -> int:
+        return self.unread_bytes + self.unacknowledged_bytes
+
+
+def connections(namespace: str) -> list[Connection]:
+    """Return the open TCP connections of a network namespace. Raises OSError like `open_ports`."""
+    found = []
+    with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            request = _request(family, _TCP_OPEN, attributes=1 << (_INET_DIAG_INFO - 1))
+            found += [_parse_connection(message) for message in netlink.dump(request)]
+    return found
+
+
+def _parse_connection(message: bytes) -> Connection:
+    family, state, port, peer_port, packed = _ENDS.unpack_from(message, HEADER_BYTES)
+    unread, unacknowledged = _QUEUES.unpack_from(message, HEADER_BYTES)
+    sent_ago, received_ago, acknowledged, received = _find_tcp_info(message)
+    return Connection(
+        port=port,
+        peer=(unpack_address(packed[:4] if family == socket.AF_INET else packed), peer_port),
+        is_established=state == _TCP_ESTABLISHED,
+        unread_bytes=unread,
+        unacknowledged_bytes=unacknowledged,
+        sent_ago_ms=sent_ago,
+        received_ago_ms=received_ago,
+        acknowledged_bytes=acknowledged,
+        received_bytes=received,
+    )
+
+
+def _find_tcp_info(message: bytes) -> tuple[int, ...]:
+    offset = HEADER_BYTES + _QUEUES.size
+    while offset + _ATTRIBUTE.size <= len(message):
+        length, kind = _ATTRIBUTE.unpack_from(message, offset)
+        if kind == _INET_DIAG_INFO and length >= _ATTRIBUTE.size + _TCP_INFO.size:
+            return _TCP_INFO.unpack_from(message, offset + _ATTRIBUTE.size)
+        offset += max(length + -length % 4, _ATTRIBUTE.size)
+    raise OSError("the kernel doesn't report the state of TCP connections")
 
 
 def open_ports(namespace: str) -> set[int]:
@@ -52,8 +125,8 @@ def _listeners(netlink: NetlinkSocket) -> list[tuple[int, int, bytes]]:
     return [_LISTENER.unpack_from(message, HEADER_BYTES) for message in messages]
 
 
-def _request(family: int) -> bytes:
-    return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << _TCP_LISTEN))
+def _request(family: int, states: int = 1 << _TCP_LISTEN, *, attributes: int = 0) -> bytes:
+    return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, attributes, states))
 
 
 def unpack_address(packed: bytes) -> IPv4Address | IPv6Address:
