@@ -21,6 +21,7 @@ from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress
 from stackd.ingress.reconciler import IngressReconciler
@@ -129,6 +130,9 @@ class _ProxyHost:
     def serve_dashboard(self, *, is_wanted: bool) -> None:
         if self._dashboard is not None:
             (self._dashboard.open if is_wanted else self._dashboard.close)()
+
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        return self._networks.tasks_on_networks()
 
     def port_owner(self, port: int) -> str:
         return describe_port_holder("tcp", port)

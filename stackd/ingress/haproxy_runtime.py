@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import csv
 import hashlib
 import logging
 import re
@@ -23,6 +24,7 @@ from stackd.ingress.acme_challenges import make_challenge_certificate
 from stackd.ingress.desired_state import ChallengeResponse, IngressRoute, NodeIngress
 from stackd.ingress.haproxy_config import CERTIFICATES, CHALLENGE_CERTIFICATES, ROUTE_MAP, RULE_MAP, SOCKET
 from stackd.ingress.haproxy_tables import Maps, Tables, entry_has_rules, is_word, map_key, plan_tables, servers_of
+from stackd.ingress.hung_sessions import BusyServer
 from stackd.ingress.traffic import TrafficMeter, parse_route_counters, parse_server_counters
 
 log = logging.getLogger(__name__)
@@ -183,23 +185,32 @@ class HaproxyRuntime:
         backends = self._tables.canaries.items()
         return meter.record_compared({one: parse_server_counters(self._send(f"show stat {one[0]} 4 -1")) for one in backends})
 
-    def remove_drained(self) -> None:
+    def remove_drained(self) -> list[BusyServer]:
         """Delete the HAProxy backend servers that were draining and have finished their requests. Each stays for GRACE_SECONDS,
         because a request between two attempts to connect still refers to its server, without being counted.
+
+        Return the draining servers that still have sessions.
         """
         if not self._state.draining:
-            return
-        busy = {
-            (row[0], row[1])
-            for row in (line.split(",") for line in self._send("show stat -1 4 -1").splitlines()[1:])
-            if len(row) > 4 and row[4] not in ("", "0")
-        }
+            return []
+        rows = csv.DictReader(self._send("show stat -1 4 -1").removeprefix("# ").splitlines())
+        busy = [
+            BusyServer(row["pxname"], row["svname"], row["addr"] or "")
+            for row in rows
+            if (row["pxname"], row["svname"]) in self._state.draining and row["scur"] not in ("", "0")
+        ]
+        idle = self._state.draining - {(server.backend, server.name) for server in busy}
         now = time.monotonic()
-        self._idle_since = {server: self._idle_since.get(server, now) for server in self._state.draining - busy}
+        self._idle_since = {server: self._idle_since.get(server, now) for server in idle}
         for backend_id, name in [server for server, since in self._idle_since.items() if now - since >= GRACE_SECONDS]:
             response = self._send(f"set server {backend_id}/{name} state maint; del server {backend_id}/{name}")
             if "deleted" in response.lower() or "No such" in response:
                 self._state.draining.discard((backend_id, name))
+        return busy
+
+    def close_sessions(self, server: BusyServer) -> None:
+        """End all requests that are in progress on a server."""
+        self._send(f"shutdown sessions server {server.backend}/{server.name}")
 
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 

@@ -12,7 +12,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
+from stackd.base.ids import TaskId
 from stackd.base.latency import LatencyWindow
 from stackd.engine.state.values import Attachment
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
@@ -33,10 +34,12 @@ from stackd.ingress.haproxy_process import (
     stop_proxy,
     supports_lua,
 )
-from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificates_in
+from stackd.ingress.haproxy_runtime import GRACE_SECONDS, HaproxyRuntime, certificates_in
 from stackd.ingress.haproxy_tables import plan_tables
+from stackd.ingress.hung_sessions import BusyServer, has_ended, is_hung
 from stackd.ingress.passwords import PasswordVerifier
 from stackd.ingress.traffic import TrafficMeter
+from stackd.net.kernel import sock_diag
 from stackd.util.reconciler import ReconcilerThread
 from stackd.util.replaced_code import find_replaced_code
 from stackd.util.retry import Backoff
@@ -92,6 +95,10 @@ class IngressHost(Protocol):
         """Start or stop answering on the socket to which HAProxy sends the dashboard's requests."""
         ...
 
+    def tasks_on_networks(self) -> Set[TaskId] | None:
+        """Return the tasks of this node's networks that haven't ended, on any node, or None if they are unknown."""
+        ...
+
     def port_owner(self, port: int) -> str:
         """Describe the process that listens on a TCP port of this host, or return "" if it is unknown."""
         ...
@@ -120,6 +127,7 @@ class IngressReconciler:
         self._route_failure = self._update_failure = ""
         self._update_at = 0.0
         self._drain_backoff = Backoff(DRAIN_CHECK_SECONDS, CHECK_INTERVAL_SECONDS)
+        self._hung_since: dict[BusyServer, float] = {}
         self._runtime: HaproxyRuntime | None = None
         self._children: list[subprocess.Popen[bytes]] = []
         self._verifier: PasswordVerifier | None = None
@@ -238,10 +246,33 @@ class IngressReconciler:
             self._runtime.measure(self.traffic)
             rotate_logs(self._folder, self._access_log)
         if not has_changed:
-            self._runtime.remove_drained()
+            self._close_hung_sessions(self._runtime, self._folder, self._runtime.remove_drained())
         if desired.settings.trusted_proxies and not self._has_lua:
             return "trusted proxies need an HAProxy that was built with Lua"
         return self._route_failure or self._update_failure
+
+    def _close_hung_sessions(self, runtime: HaproxyRuntime, folder: Path, busy: Sequence[BusyServer]) -> None:
+        """Close the sessions that have waited for an ended task for GRACE_SECONDS, in which its last packets can arrive."""
+        hung = self._find_hung(folder, busy)
+        now = time.monotonic()
+        self._hung_since = {server: self._hung_since.get(server, now) for server in hung}
+        for server, since in self._hung_since.items():
+            if now - since >= GRACE_SECONDS:
+                log.info("closing the proxy's sessions with a task that has ended: task=%s", server.task)
+                runtime.close_sessions(server)
+
+    def _find_hung(self, folder: Path, busy: Sequence[BusyServer]) -> list[BusyServer]:
+        if not busy or (known := self._host.tasks_on_networks()) is None:
+            return []
+        ended = [server for server in busy if has_ended(server, known)]
+        if not ended:
+            return []
+        try:
+            connections = sock_diag.connections(str(folder / NAMESPACE))
+        except OSError as error:
+            log.warning("failed to read the proxy's connections, closing all those to ended tasks: error=%s", error)
+            return ended
+        return [server for server in ended if is_hung(server, connections)]
 
     def _find_or_start(self, program: str, folder: Path, options: ProxyOptions) -> bool:
         """Reuse the running HAProxy if it has the right configuration and ports, and otherwise start a new one. Return True if

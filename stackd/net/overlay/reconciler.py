@@ -213,6 +213,14 @@ class OverlayReconciler:
             serving = {id for id, member in self._members.items() if member.serves}
             return any(one.balanced if one.host else one.task_id in serving for one in self._siblings(task_id))
 
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        """Return the tasks that hold an address on one of this node's networks, or None if it knows no network."""
+        with self._lock:
+            if not self._desired:
+                return None
+            services = (service for network in self._desired.values() for service in network.services)
+            return {member.task_id for service in services for member in service.members}
+
     def barrier(self) -> Future[None]:
         """Return a future that completes when all overlay network updates received from managers so far have been applied to
         the kernel, or have failed. For the removal of local tasks that still serve, see `wait_for_batch`.

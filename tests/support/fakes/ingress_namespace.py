@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment
 
 IN_NEW_NAMESPACE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
@@ -20,6 +21,7 @@ class FakeIngressHost:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self.tasks: set[TaskId] | None = None
 
     def connect(self, attachments: Sequence[Attachment]) -> Path:
         return self._folder / "namespace"
@@ -35,6 +37,9 @@ class FakeIngressHost:
 
     def remove_orphans(self, end: Any) -> None:
         """Skip the removal of other nodes' leftover proxies, because the test has no other nodes."""
+
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        return self.tasks
 
     def port_owner(self, port: int) -> str:
         return ""

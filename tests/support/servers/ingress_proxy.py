@@ -148,7 +148,8 @@ class ProxyUnderTest:
         self.enter = ("env", "-u", "LD_LIBRARY_PATH", "nsenter", f"--net={self._namespace}")
         subprocess.run([*self.enter, "ip", "link", "set", "lo", "up"], check=True)
         self.task, self.auth = self.start_task(TASK.address), self.start_task(TASK.address, AUTH_PORT, AuthHandler)
-        self.reconciler = IngressReconciler(FakeIngressHost(folder), folder / "access.log")
+        self.host = FakeIngressHost(folder)
+        self.reconciler = IngressReconciler(self.host, folder / "access.log")
         self.inside(self.reconciler.open)  # the reconciler's thread stays in the namespace
         stack.callback(self.reconciler.remove)
         self._is_slow = False

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from stackd.agent.executor.docker.attached_containers import AttachedContainers
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
+from stackd.base.ids import TaskId
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
@@ -37,6 +38,9 @@ class DockerNetworkBackend:
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._containers.overlay.connect_proxy(attachments)
+
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        return self._containers.overlay.tasks_on_networks()
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
         self._attached.report = report

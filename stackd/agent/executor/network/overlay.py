@@ -157,6 +157,9 @@ class OverlayNetworks:
         """
         return self._proxy.connect(self._reconciler, attachments) if self._reconciler is not None else None
 
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        return self._reconciler.tasks_on_networks() if self._reconciler is not None else None
+
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
         """Ignore the status callback for standalone containers: only the Docker executor has those, and it tracks them
         itself.
