@@ -121,6 +121,7 @@ class FakeController:
         on_oom_kills: Callable[[int], None] | None = None,
         *,
         early: bool = False,
+        early_ports: tuple[int, ...] = (),
         on_checking: OnChecking | None = None,
         until_listening: UntilListening | None = None,
     ) -> TaskHandle:
@@ -167,7 +168,7 @@ class FakeController:
             await asyncio.sleep(1.0)
         return _exit(container) or _GONE
 
-    async def stop(self) -> ExitStatus | None:
+    async def stop(self, may_finish: Callable[[], bool] = bool) -> ExitStatus | None:
         container = self._host.containers.get(self._context.id)
         if container is None or not (container.running or container.ended.is_set()):
             return None
@@ -309,6 +310,9 @@ class FakeNetworks:
         return ()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        return None
+
+    def tasks_on_networks(self) -> set[TaskId] | None:
         return None
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:

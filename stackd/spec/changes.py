@@ -49,6 +49,7 @@ _SECTIONS = {
     "max_crashes": "x-stackd.update.max_crashes",
     "wait_for_ports": "x-stackd.update.wait_for_ports",
     "unless_data": "x-stackd.update.unless_data",
+    "finish_time_ns": "x-stackd.update.finish_time",
     "unless_silent": "x-stackd.update.unless_silent",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",

@@ -44,6 +44,7 @@ SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 START_INTERVAL = Duration(500 * MILLISECOND)
 MAX_RESTART_DELAY = Duration(MINUTE)
 MAX_CRASHES = 3
+FINISH_TIME = Duration(MINUTE)
 
 
 def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackDocument:
@@ -96,14 +97,25 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
     if includes_defaults(line, "1.3"):
         meant = without_shareable_mounts(replace(meant, extension=service.extension))
     if _written_mounts(meant) or service.extension.fence:
-        return service
+        return _with_finish_time(service, line)
     starts_first = (is_tier or _has_route(meant)) and _can_run_twice(meant, stack)
     deploy, keys = _safe_updates(service.deploy, starts_first=starts_first)
     if is_tier and UnlessData.UPDATE_ORDER in keys:  # only its node can tell whether it listens
         service = _with_extension(service, unless_silent=tuple(key for key in keys if key in ORDER_KEYS))
     if as_compose:  # its image may have a VOLUME, which is then kept
         service = replace(service, extension=replace(service.extension, unless_data=(*service.extension.unless_data, *keys)))
-    return replace(service, deploy=deploy, healthcheck=service.healthcheck and _with_early_checks(service.healthcheck))
+    service = replace(service, deploy=deploy, healthcheck=service.healthcheck and _with_early_checks(service.healthcheck))
+    return _with_finish_time(service, line)
+
+
+def _with_finish_time(service: ServiceDocument, line: str) -> ServiceDocument:
+    """Give requests in progress a minute after a start-first update, unless the file has set a time for connections."""
+    if not includes_defaults(line, "1.3") or service.extension.drain_time is not None or service.extension.fence:
+        return service
+    settings = settings_of(service)
+    if UpdateOrder.START_FIRST not in (settings.update.order, settings.rollback.order):
+        return service
+    return _with_extension(service, finish_time=FINISH_TIME)
 
 
 def _written_mounts(service: ServiceDocument) -> list[MountDocument]:

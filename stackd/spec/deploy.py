@@ -107,6 +107,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         max_crashes=extension.max_crashes or 0,
         wait_for_ports=extension.wait_for_ports,
         unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
+        finish_time_ns=Duration(extension.finish_time or 0),
         unless_silent=tuple(key for key in UnlessData if key in extension.unless_silent),
         unlimited_pids=_pids(service) < 0,
         update_group=extension.group or "",

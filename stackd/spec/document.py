@@ -269,6 +269,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     hold_connections: bool | None = None
     on_failure: str = ""
     unless_silent: tuple[str, ...] = ()
+    finish_time: Duration | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -35,6 +35,7 @@ _FLATTENED: dict[str, dict[str, Any]] = {
         "max_crashes": None,
         "unless_data": (),
         "unless_silent": (),
+        "finish_time": None,
         "wait_for_ports": None,
     },
     "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "logs_and_caches": "", "shared": None},

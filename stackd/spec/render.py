@@ -136,6 +136,8 @@ def _extension(section: Extension) -> dict[str, Any]:
         name: value for name in ("group", "max_crashes", "wait_for_ports") if (value := getattr(section, name)) is not None
     }
     update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
+    if section.finish_time is not None:
+        update["finish_time"] = duration_text(section.finish_time)
     if section.unless_silent:
         update["unless_silent"] = sorted(set(section.unless_silent))
     if section.members:

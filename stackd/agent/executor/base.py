@@ -159,6 +159,7 @@ class Controller(Protocol):
         on_oom_kills: Callable[[int], None] | None = None,
         *,
         early: bool = False,
+        early_ports: tuple[int, ...] = (),
         on_checking: OnChecking | None = None,
         until_listening: UntilListening | None = None,
     ) -> TaskHandle:
@@ -166,7 +167,7 @@ class Controller(Protocol):
         for `wait`.
 
         With `early`, a runtime whose first check comes late is helped with earlier ones. If the result `is_early`, another call
-        waits for a regular check.
+        waits for a regular check. The early ones begin once the task is reachable on all `early_ports`.
         """
         ...
 
@@ -200,9 +201,11 @@ class Controller(Protocol):
         """
         ...
 
-    async def stop(self) -> ExitStatus | None:
+    async def stop(self, may_finish: Callable[[], bool] = bool) -> ExitStatus | None:
         """Send the stop signal, wait for the grace period, then kill the task. Return None if its container was created but
         never ran.
+
+        The signal waits for the task's requests in progress, for as long as `may_finish` returns True.
         """
         ...
 
@@ -289,6 +292,10 @@ class NetworkBackend(Protocol):
 
         Return None if the host doesn't support cluster networks. Thread-safe. Raises OSError.
         """
+        ...
+
+    def tasks_on_networks(self) -> set[TaskId] | None:
+        """Return the tasks of this node's networks that haven't ended, on any node, or None if unknown. Thread-safe."""
         ...
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:

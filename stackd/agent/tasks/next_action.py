@@ -64,6 +64,8 @@ class LocalOrders:
     is_fenced_off: bool = False
     """The lease expired after the task had started, so it must stop even if the lease is renewed."""
     is_host_stopping: bool = False
+    is_hurried: bool = False
+    """The host is shutting down, so a stop that is under way doesn't wait for requests."""
 
 
 class Surroundings(NamedTuple):

@@ -20,7 +20,7 @@ from stackd.agent.tasks.listener_wait import ListenerWait
 from stackd.agent.tasks.next_action import Presence
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
-from stackd.base.time import Duration
+from stackd.base.time import SECOND, Duration
 from stackd.engine.state.task_state import EarlyCheck, TaskState, is_terminal
 from stackd.spec.stack import PublishMode, WhenUnhealthy
 
@@ -122,7 +122,8 @@ class TaskOperations:
         early_check, wait = self._task.assignment.early_check, ListenerWait(self._task, self._controller, self._observer)
         until_listening = wait.until_listening if self._task.assignment.awaited else None
         start = partial(self._controller.start, self._count_oom_kills, until_listening=until_listening)
-        handle = await start(early=early_check is not None, on_checking=self._report_checking)
+        early_ports = self._task.assignment.early_check_ports
+        handle = await start(early=early_check is not None, early_ports=early_ports, on_checking=self._report_checking)
         if wait.is_partial or (handle.is_early and early_check is EarlyCheck.SERVE):
             message = self._task.status.message if wait.is_partial else "serving, and waiting for a regular health check"
             self._task.amend(msgspec.structs.replace(self._task.status, serves_early=True, message=message))
@@ -150,12 +151,21 @@ class TaskOperations:
             await self._controller.set_forwarding(is_open)
             self._is_forwarded = is_open
 
-    async def stop(self) -> None:
-        """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
+    async def stop(self, is_hurried: Callable[[], bool]) -> None:
+        """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18).
+
+        Its requests in progress get the time that its assignment grants, or until it `is_hurried`.
+        """
         untouched = self._task.status.state <= TaskState.ACCEPTED
         is_canary = self._task.assignment.is_canary and self._task.status.state is TaskState.RUNNING
         lines = await self._observer.last_lines() if is_canary else self._task.status.last_lines
-        ended = None if untouched else await self._controller.stop()
+        now = asyncio.get_running_loop().time
+        began = now()
+
+        def may_finish() -> bool:
+            return now() - began < self._task.assignment.finish_time_ns / SECOND and not is_hurried()
+
+        ended = None if untouched else await self._controller.stop(may_finish)
         if ended is not None and self._task.is_job:  # the run may have timed out
             lines = await self._observer.last_lines()
         self._task.transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code, last_lines=lines)

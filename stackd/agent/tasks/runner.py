@@ -172,6 +172,7 @@ class TaskRunner:
         """Stop the task or block its start, because the host is shutting down. A stop that is already under way continues, so
         that the task gets its stop signal only once.
         """
+        self._orders.is_hurried = True
         is_stopping = self.assignment.desired > TaskState.COMPLETE or self._orders.is_fenced_off
         self._orders.is_host_stopping = self._orders.is_host_stopping or not is_stopping
         self.reconsider()
@@ -246,7 +247,7 @@ class TaskRunner:
             case Operation.WATCH:
                 await self._operations.watch()
             case Operation.STOP:
-                await self._operations.stop()
+                await self._operations.stop(lambda: self._orders.is_hurried)
             case Operation.FENCE_OFF:
                 await self._operations.fence_off()
             case Operation.STOP_FOR_HOST:

@@ -409,6 +409,7 @@ class TaskSet:
             runner.assignment
             for runner in self._by_slot[assignment.slot].values()
             if runner.assignment.desired > TaskState.COMPLETE and not is_terminal(runner.status.state)
+            if not runner.assignment.finish_time_ns  # that one was replaced start-first
         )
         return any((other.stack, other.service) == service for other in stopping)
 

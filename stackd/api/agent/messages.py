@@ -56,6 +56,7 @@ class Assignment(Record):
     - `restarts`: the attempts that its restart policy has used up.
     - `is_untried`: its image hasn't worked for the service yet. One that has may be labeled with the wrong platform.
     - `confirm_after_ns`: report again when the task has been ready for this long (`TaskStatus.unconfirmed_ns`).
+    - `finish_time_ns`: how long it may finish its requests when it stops. That ends at once if this becomes 0.
     """
 
     id: TaskId
@@ -85,6 +86,8 @@ class Assignment(Record):
     is_withdrawn: bool = False
     unlimited_pids: bool = False
     confirm_after_ns: Duration = Duration(0)
+    finish_time_ns: Duration = Duration(0)
+    early_check_ports: tuple[int, ...] = ()
 
     @property
     def name(self) -> str:

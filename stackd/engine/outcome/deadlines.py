@@ -126,14 +126,17 @@ def _update_deadline(view: View, service: Service) -> Instant:
 
 def _deadline_after(view: View, service: Service, progress_at: Instant) -> Instant:
     """Return the deadline that follows the last progress. It leaves out the times that the stack file grants: the
-    `stop_grace_period` of a task as far as it is used and, in an update, the monitor period of one that was ready in time.
+    `finish_time` and `stop_grace_period` of a task as far as they are used and, in an update, the monitor period of one that
+    was ready in time.
     """
     allowed, start = _allowed_time(view, service), progress_at
     if after(start, allowed) > view.now:
         return after(start, allowed)
     slots = slots_of(view, service).values()
     for task in (task for slot in slots for task in slot.tasks if not is_live(task) and task.spec in view.specs):
-        status, granted = view.status_of(task.id), after(progress_at, spec_of(view, task.spec).container.stop_grace_ns)
+        status = view.status_of(task.id)
+        stop_time = Duration(service.settings.finish_time_ns + spec_of(view, task.spec).container.stop_grace_ns)
+        granted = after(progress_at, stop_time)
         if has_process(status.state) and not is_lost(view, task):
             start = max(start, granted)
         elif status.state is TaskState.SHUTDOWN and (status.started_at or status.running_at):

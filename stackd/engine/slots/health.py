@@ -21,6 +21,7 @@ from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.crash_loops import find_crash_loop
 from stackd.engine.slots.dependencies import startup_wait_reason
+from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.members import describe_override, describe_wait
 from stackd.engine.slots.readiness import consecutive_failures, is_confirmed, ready_at, stable_at
@@ -277,6 +278,8 @@ def _still_stopping(view: View, tasks: list[Task]) -> str:
     """Describe the tasks that are still stopping. The grace period is shown because a task that ignores SIGTERM uses all of
     it.
     """
+    if seconds := finish_time(view, tasks[0]) / SECOND:
+        return f"{_count_phrase(len(tasks), 'old task')} still stopping (requests in progress get {seconds:g} s)"
     row = view.specs.get(tasks[0].spec)
     limit = f" (stop_grace_period: {row.spec.container.stop_grace_ns / SECOND:g} s)" if row is not None else ""
     return f"{_count_phrase(len(tasks), 'old task')} still stopping{limit}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.base.levels import field_level
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.readiness import is_proven
@@ -15,13 +16,15 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Task
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.node_features import LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.persistent_volumes import writable_mounts
+from stackd.engine.state.port_targets import routed_targets
 from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import copy_on
+from stackd.engine.update.versions import earlier_version
 from stackd.spec.stack import Healthcheck, TaskSpec
 
 DEFAULT_INTERVAL = Duration(30 * SECOND)
@@ -37,13 +40,18 @@ def grant_early_checks(draft: Draft) -> None:
             continue
         service = draft.services.get(task.service_id)
         others = [other for other in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if other.id != task.id]
-        if service is None or draft.status_of(task.id).state >= TaskState.STARTING or _may_set_up_data(draft, task, others):
+        if service is None or draft.status_of(task.id).state >= TaskState.STARTING:
             continue
+        ports: tuple[int, ...] = ()
+        if _may_set_up_data(draft, task, others):
+            ports = _proving_ports(draft, service, task)
+            if not ports:
+                continue
         rollout = active_rollout(draft, service)
         if is_proven(draft, service, task) and not (rollout and rollout.failed):
-            draft.put(replace(task, early_check=EarlyCheck.RUN))
+            draft.put(replace(task, early_check=EarlyCheck.RUN, early_check_ports=ports))
         elif not any(map(is_live, others)):  # an old task that still serves is the safer backend
-            draft.put(replace(task, early_check=EarlyCheck.SERVE))
+            draft.put(replace(task, early_check=EarlyCheck.SERVE, early_check_ports=ports))
 
 
 def expected_check_interval(spec: TaskSpec, of_image: Duration) -> Duration:
@@ -78,6 +86,16 @@ def _is_eligible(view: View, task: Task) -> bool:
         return False
     check = row.spec.container.healthcheck
     return check is None or not (check.start_interval_ns or 0 < check.interval_ns <= SHORT_INTERVAL)
+
+
+def _proving_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
+    """Return the ports whose opening shows that a task has set up its data: those of its routes, if its node can await them."""
+    node = view.node_statuses.get(task.node_id)
+    if node is None or LEVEL_9_SPECS not in node.description.features:
+        return ()
+    if view.cluster is None or view.cluster.feature_level < field_level(Task, "early_check_ports"):
+        return ()
+    return tuple(sorted(routed_targets(view, earlier_version(service, task) or service)))
 
 
 def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:

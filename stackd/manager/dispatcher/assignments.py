@@ -20,6 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.orchestrate.served_ports import awaited_ports
+from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.readiness import confirmation_time
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.untried_images import has_untried_image
@@ -291,6 +292,8 @@ class NodeAssignments:
             runs_image=self._runs_image(task),
             is_canary=task.is_canary,
             early_check=task.early_check,
+            early_check_ports=task.early_check_ports,
+            finish_time_ns=finish_time(self._view, task),
             is_withdrawn=task.is_withdrawn,
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),

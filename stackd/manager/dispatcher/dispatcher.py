@@ -27,6 +27,7 @@ from stackd.engine.admit.inputs import (
     Reply,
     ReportCopies,
 )
+from stackd.engine.slots.finishing import dependent_finishers
 from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.data_history import (
@@ -248,6 +249,7 @@ class Dispatcher:
         if any(isinstance(row, Service) and row.stop for row in changes.puts):
             for session in self._sessions.values():  # any node may keep a task of it on a disputed copy
                 session.touch_volumes()
+        self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_data_of(row for row in changes.puts if isinstance(row, Service))
         for table, key in changes.deletes:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
@@ -272,6 +274,12 @@ class Dispatcher:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._update_node_configs(changes)
+
+    def _touch_finishers(self, changed: Iterable[TaskId]) -> None:
+        """Flag the stopping tasks that may finish their requests only while one of the `changed` tasks runs."""
+        for task in filter(None, map(self._view.tasks.get, changed)):
+            for stopping in dependent_finishers(self._view, task):
+                self._touch(stopping.node_id, stopping.id)
 
     def _touch_data_of(self, services: Iterable[Service]) -> None:
         """Flag the nodes that have data of changed services, whose settings decide whether it is disposable."""

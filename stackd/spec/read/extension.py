@@ -58,6 +58,7 @@ def read_service_extension(value: Value) -> Extension:
         max_crashes=update.read("max_crashes", Value.integer, None),
         wait_for_ports=update.read("wait_for_ports", Value.boolean, None),
         unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
+        finish_time=update.read("finish_time", duration, None),
         unless_silent=_unless_silent(update["unless_silent"]) if "unless_silent" in update else (),
         run=run,
         backup=backup,

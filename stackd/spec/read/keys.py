@@ -161,7 +161,9 @@ SERVICE_EXTENSION = _keys(
     wave=_ORDER,
 )
 
-UPDATE_EXTENSION = _keys("progress_deadline canary group members max_crashes unless_data unless_silent wait_for_ports")
+UPDATE_EXTENSION = _keys(
+    "progress_deadline canary finish_time group members max_crashes unless_data unless_silent wait_for_ports"
+)
 
 CANARY = _keys("tasks time then")
 

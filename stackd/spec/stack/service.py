@@ -245,6 +245,9 @@ class ServiceSettings(Record):
     def returns_with_release(self) -> bool:
         return self.on_failure is OnFailure.REVERT_UNLESS_DATA
 
+    finish_time_ns: Annotated[Duration, since(9)] = Duration(0)
+    """The time for which a task that was replaced start-first may finish its requests (`engine.slots.finishing`)."""
+
     @property
     def ignores_ports(self) -> bool:
         return self.wait_for_ports is False

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.forecast import forecast
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.node_features import LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.manager.networks.endpoints import takes_traffic
-from stackd.spec.stack import Healthcheck, Mount, MountType, UpdateConfig, UpdateOrder
+from stackd.spec.stack import Healthcheck, Mount, MountType, Route, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 CHECK = Healthcheck(test=("CMD", "true"), interval_ns=10 * SECOND)
@@ -145,3 +145,13 @@ def test_old_task_outlasts_the_monitor_period_of_an_unproven_image_that_has_its_
     cluster.until(lambda: "v2" in cluster.images())
     cluster.rounds(40)
     assert cluster.images() == ["v1", "v2", "v1", "v1"]
+
+
+@pytest.mark.parametrize(
+    ("features", "expected"), [((LEVEL_7_SPECS, LEVEL_9_SPECS), (SERVE, (80,))), ((LEVEL_7_SPECS,), (None, ()))]
+)
+def test_routed_task_on_a_new_mount_is_checked_early_once_it_listens_if_its_node_can_tell(features, expected):
+    mount = Mount(type=MountType.VOLUME, source="data", target="/data")
+    cluster = on_docker(checked("v1", mount), settings(routes=(Route(host="shop.test", port=80),)), features)
+    (task,) = cluster.live()
+    assert (task.early_check, task.early_check_ports) == expected

@@ -192,3 +192,18 @@ def test_keys_that_the_file_sets_are_no_corrections():
     keys = "{volumes: {logs_and_caches: disposable}, update: {members: never}, hold_connections: true}"
     service = web(f"volumes: [/srv/c:/cache]\nx-stackd: {keys}")
     assert service.without_corrections(service.settings) == service.settings
+
+
+@pytest.mark.parametrize(
+    ("settings", "version", "expected"),
+    [
+        (ROUTE, "1.3", MINUTE),
+        (ROUTE, "1.2", 0),
+        ("", "1.3", 0),
+        ("volumes: [/srv/data:/data]\ndeploy: {update_config: {order: start-first}}", "1.3", MINUTE),
+        ("x-stackd: {route: 'shop.example.com:80', drain_time: 5s}", "1.3", 0),
+        ("x-stackd: {route: 'shop.example.com:80', update: {finish_time: 0s}}", "1.3", 0),
+    ],
+)
+def test_requests_get_a_minute_with_start_first_unless_the_file_sets_a_time(settings, version, expected):
+    assert web(settings, line=f'x-stackd: {{defaults: "{version}"}}\n').settings.finish_time_ns == expected

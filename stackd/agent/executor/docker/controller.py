@@ -45,6 +45,7 @@ from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, des
 from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.lifecycle import kept_volume, kills_unhealthy
 from stackd.agent.executor.log_files import LogFiles
+from stackd.agent.executor.network.open_requests import finish_requests
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.api.agent.messages import LogLine
@@ -52,6 +53,7 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.base.truncation import truncate_middle
+from stackd.engine.state.listening import IMAGE_PORT, reachable_ports
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 
@@ -143,6 +145,7 @@ class DockerController:
         on_oom_kills: Callable[[int], None] | None = None,
         *,
         early: bool = False,
+        early_ports: tuple[int, ...] = (),
         on_checking: OnChecking | None = None,
         until_listening: UntilListening | None = None,
     ) -> TaskHandle:
@@ -164,7 +167,7 @@ class DockerController:
         if container.health:
             if on_checking is not None and (check := resolve_health_check(container.check)) is not None:
                 on_checking(check.first_interval_ns)
-            is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early=early)
+            is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early_ports, early=early)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
         if until_listening is not None:
@@ -294,7 +297,7 @@ class DockerController:
                 while watched.exit_code == KILLED_CODE and self._context.spec.limits.memory_bytes and not watched.oom:
                     await watched.next_change().wait()
 
-    async def stop(self) -> ExitStatus | None:
+    async def stop(self, may_finish: Callable[[], bool] = bool) -> ExitStatus | None:
         await self._wait_pending()
         container = None if self._container.is_released else self._started_container or await self._container.find()
         if container is None or not self._host.container_networks.has_run(container):
@@ -308,6 +311,8 @@ class DockerController:
             await self._host.ports.stop_forwarding(self._context.id)
             await self._host.container_networks.drain(self._context.id, container.pid, drain_seconds)
             await self._host.ports.drain(self._context.id, container.pid, drain_seconds)
+            if may_finish():
+                await finish_requests(container.pid, reachable_ports(self.listeners(container.pid)), may_finish)
             grace_seconds = self._context.spec.container.stop_grace_ns / SECOND
             await self._container.signal(watched, container.stop_signal, grace_seconds)
         await self._container.kill(watched)
@@ -398,16 +403,30 @@ class DockerController:
             await asyncio.wait([self._prestart_task])
         await self._container.wait_pending()
 
-    async def _wait_ready(self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, *, early: bool) -> bool:
+    async def _wait_ready(
+        self,
+        watched: WatchedContainer,
+        on_oom_kills: Callable[[int], None] | None,
+        early_ports: tuple[int, ...],
+        *,
+        early: bool,
+    ) -> bool:
         """Wait until a health check passes, and return True if it was an early one. Raises TaskExitedError."""
         check = self._context.spec.container.healthcheck
         start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
         if early or start_interval:
-            probe = passes_early(self._engine, self._container, start_interval)
+            probe = passes_early(self._engine, self._container, start_interval, partial(self._is_reachable, early_ports))
             await self._wait_for_probe(watched, on_oom_kills, probe, or_healthy=True)
         else:
             await self._wait_until(watched, on_oom_kills, lambda: watched.health == "healthy")
         return watched.health != "healthy"
+
+    def _is_reachable(self, ports: tuple[int, ...], container: ContainerInfo) -> bool:
+        """Return True if a container listens on all `ports`, and not only on a loopback address."""
+        if not ports:
+            return True
+        wanted = {container.handle.image_port if port == IMAGE_PORT else port for port in ports}
+        return wanted <= reachable_ports(self.listeners(container.pid))
 
     async def _wait_for_probe(
         self,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable
 
 from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.engine.engine import DockerEngine
@@ -29,10 +30,13 @@ MARGIN_SECONDS = 0.2
 """Time before Docker's next check by which an early one must have ended."""
 
 
-async def passes_early(engine: DockerEngine, container: TaskContainer, start_interval: float) -> bool:
+async def passes_early(
+    engine: DockerEngine, container: TaskContainer, start_interval: float, may_check: Callable[[ContainerInfo], bool]
+) -> bool:
     """Check the container until it passes. Return False if the result is left to Docker, for example because a check hangs.
 
-    A `start_interval` other than 0 sets the pause and, as in Docker, ends the checks with the start period.
+    A `start_interval` other than 0 sets the pause and, as in Docker, ends the checks with the start period. No check runs
+    until `may_check` returns True.
     """
     pause, took = start_interval or FIRST_PAUSE_SECONDS, MARGIN_SECONDS
     with contextlib.suppress(TaskFault, CommandFailed, TimeoutError):
@@ -46,7 +50,7 @@ async def passes_early(engine: DockerEngine, container: TaskContainer, start_int
             if info.health != "starting" or (start_interval and age > check.start_period + start_interval):
                 break
             gap = _next_regular_check(info, check, engine) - MARGIN_SECONDS - began
-            if gap > 2 * took:
+            if gap > 2 * took and may_check(info):
                 if await _passes(engine, info, check, min(check.timeout, gap)):
                     return True
                 took = time.time() - began

@@ -36,6 +36,7 @@ from stackd.agent.executor.lifecycle import anonymous_targets, kills_unhealthy, 
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
+from stackd.agent.executor.network.open_requests import finish_requests
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
@@ -164,6 +165,7 @@ class ProcessController:
         on_oom_kills: Callable[[int], None] | None = None,
         *,
         early: bool = False,
+        early_ports: tuple[int, ...] = (),
         on_checking: OnChecking | None = None,
         until_listening: UntilListening | None = None,
     ) -> TaskHandle:
@@ -245,14 +247,14 @@ class ProcessController:
             report(total - self._oom_kills)
             self._oom_kills = total
 
-    async def stop(self) -> ExitStatus | None:
+    async def stop(self, may_finish: Callable[[], bool] = bool) -> ExitStatus | None:
         monitor = self._monitor()
         if monitor is not None:
             if self._is_paused:
                 await self.resume()  # a paused task cannot handle the stop signal
             await in_thread(lambda: self._host.resolver.hide(self._context.id))
             await self._host.networks.wait_for_batch()
-            await self._drain_connections(monitor)
+            await self._drain_connections(monitor, may_finish)
             grace = self._container.stop_grace_ns / SECOND
             await self._terminate(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)
         if self._directory.started():
@@ -504,7 +506,7 @@ class ProcessController:
 
     # Stopping
 
-    async def _drain_connections(self, monitor: MonitorClient) -> None:
+    async def _drain_connections(self, monitor: MonitorClient, may_finish: Callable[[], bool]) -> None:
         """Stop routing new connections to the task, and give open connections the drain time to finish."""
         if not self._gets_connections:
             return
@@ -521,6 +523,8 @@ class ProcessController:
         while pid and has_clients(pid, targets) and time.monotonic() < deadline:
             if await _ended_within(monitor, DRAIN_POLL_SECONDS):
                 return
+        if pid:
+            await finish_requests(pid, targets, may_finish)
 
     async def _terminate(self, monitor: MonitorClient, request: str, timeout_seconds: float) -> None:
         """Send a stop or kill `request` to the process that supervises the task, and kill that process if it doesn't exit in

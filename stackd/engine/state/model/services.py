@@ -236,6 +236,8 @@ class Task(Record, tag="task"):
     """True while it gets no new connections, because it is unhealthy and another task isn't."""
     may_serve: Annotated[tuple[str, ...], since(9)] = ()
     """Like `must_serve`, but only a guess: the published ports that its predecessor opened after its start."""
+    early_check_ports: Annotated[tuple[int, ...], since(9)] = ()
+    """The ports on which it must be reachable before an early check counts."""
 
     @property
     def key(self) -> str:
