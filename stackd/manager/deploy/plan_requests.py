@@ -22,6 +22,7 @@ from stackd.engine.state.routes import (
 )
 from stackd.engine.state.view import View
 from stackd.engine.update.standby import allows_handover, lockable_sources
+from stackd.manager.deploy.plan_sharing import suggest_shared_mounts
 from stackd.spec.stack import EndpointMode, UpdateOrder
 
 
@@ -79,12 +80,27 @@ def _format_places(ports: set[int]) -> str:
 
 def describe_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
     """Say what happens to a service's requests while the `started` tasks replace others, with a gap between them or without."""
-    if is_inner_tier(view, service):
-        return _describe_inner_requests(view, service, started, has_gap=has_gap)
+    describe = _describe_inner_requests if is_inner_tier(view, service) else _describe_routed_requests
+    description = describe(view, service, started, has_gap=has_gap)
+    if description and has_gap and (suggestion := suggest_shared_mounts(view, service)):
+        return f"{description}; {suggestion}"
+    return description
+
+
+def _describe_finish_time(view: View, service: Service, *, has_gap: bool) -> str:
+    """Say how long the old tasks may finish their requests, or return "" if they get no such time."""
+    seconds = service.settings.finish_time_ns / SECOND
+    if has_gap or not seconds or spec_of(view, service.spec).fence:
+        return ""
+    return f"those in progress get {seconds:g} s to finish"
+
+
+def _describe_routed_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
     if not started or not has_ingress_node(view) or all(route.redirect for route in routes_of(view, service)):
         return ""
     drain = spec_of(view, service.spec).drain_time_ns / SECOND
     open_ones = f"open connections get {drain:g} s (drain_time) before the stop signal"
+    open_ones = _describe_finish_time(view, service, has_gap=has_gap) or open_ones
     entry_nodes = [node.id for node in view.ingress_nodes() if ingress_ports(node)]
     if has_gap and (older := _older_node(view, entry_nodes, LEVEL_8_SPECS)):
         return f"fail while no task runs, because the entry node {older} has an older stackd"
@@ -104,7 +120,8 @@ def _describe_inner_requests(view: View, service: Service, started: Sequence[Tas
         return f"from other services {failure}"
     if has_gap:
         return f"from other services wait up to {WAIT_SECONDS} s; open connections end with the old task"
-    return "from other services go to ready tasks throughout; open connections end with the old task"
+    open_ones = _describe_finish_time(view, service, has_gap=has_gap) or "open connections end with the old task"
+    return f"from other services go to ready tasks throughout; {open_ones}"
 
 
 def _inner_failure(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
