@@ -26,7 +26,7 @@ services:
       migrate: {condition: service_completed_successfully}
       queue: {condition: service_started}
     x-stackd:
-      volumes: {shared: true}
+      volumes: {shared: [/app/media]}
 
   worker:
     <<: *app

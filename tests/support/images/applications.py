@@ -211,6 +211,11 @@ def gunicorn_image(name: str = "app:1", *extra: bytes) -> bytes:
 
 def documents_image(example: Path, name: str = "documents:1", *extra: bytes) -> bytes:
     """Return the application of examples/stacks/documents, with its requirements from PyPI."""
+    return gunicorn_image(name, *_documents_layers(example), *extra)
+
+
+@functools.cache
+def _documents_layers(example: Path) -> tuple[bytes, bytes]:
     with tempfile.TemporaryDirectory() as folder:
         packages = Path(folder, "usr/local/lib", Path("/usr/bin/python3").resolve().name, "dist-packages")
         pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
@@ -224,9 +229,7 @@ def documents_image(example: Path, name: str = "documents:1", *extra: bytes) -> 
             )
         )
     libraries = [file for stem in ("pthread", "dl", "resolv") for file in Path("/lib").glob(f"*/lib{stem}.so.*")]  # for wheels
-    return gunicorn_image(
-        name, code, _layer([*libraries, Path("/usr/share/zoneinfo/UTC")], {}, {"/app/media": "www-data"}), *extra
-    )
+    return code, _layer([*libraries, Path("/usr/share/zoneinfo/UTC")], {}, {"/app/media": "www-data"})
 
 
 def gitea_image(name: str = "gitea:1", *extra: bytes) -> bytes:

@@ -2,4 +2,6 @@
 
 import os
 
+VERSION = "1"
+
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "documents.settings")

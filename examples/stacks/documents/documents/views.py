@@ -5,6 +5,7 @@ from django.http import HttpRequest, HttpResponse
 from django.shortcuts import redirect, render
 from django.urls import path
 
+from documents import VERSION
 from documents.models import Document
 from documents.worker import count_words
 
@@ -16,7 +17,8 @@ def index(request: HttpRequest) -> HttpResponse:
     if form.is_valid():
         count_words.delay(form.save().id)
         return redirect("/")
-    return render(request, "index.html", {"form": form, "documents": Document.objects.order_by("-id")[:100]})
+    documents = Document.objects.order_by("-id")[:100]
+    return render(request, "index.html", {"form": form, "documents": documents, "version": VERSION, "request": request})
 
 
 urlpatterns = [path("", index)]
