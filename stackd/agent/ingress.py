@@ -26,7 +26,7 @@ from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.ingress.traffic import TrafficReport
-from stackd.net.kernel import namespaces
+from stackd.net.kernel import namespaces, sock_diag
 
 
 class IngressNode:
@@ -133,6 +133,9 @@ class _ProxyHost:
 
     def tasks_on_networks(self) -> set[TaskId] | None:
         return self._networks.tasks_on_networks()
+
+    def connections(self, namespace: Path) -> list[sock_diag.Connection]:
+        return sock_diag.connections(str(namespace))
 
     def port_owner(self, port: int) -> str:
         return describe_port_holder("tcp", port)

@@ -6,11 +6,23 @@ A task's network can vanish before its connections are closed. Their clients wou
 from __future__ import annotations
 
 from collections.abc import Iterable, Set
-from ipaddress import ip_address
-from typing import NamedTuple
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import NamedTuple, Protocol
 
 from stackd.base.ids import TaskId
-from stackd.net.kernel.sock_diag import Connection
+
+
+class Connection(Protocol):
+    """The kernel's record of one of the proxy's TCP connections."""
+
+    @property
+    def peer(self) -> tuple[IPv4Address | IPv6Address, int]: ...
+
+    @property
+    def is_established(self) -> bool: ...
+
+    @property
+    def unread_bytes(self) -> int: ...
 
 
 class BusyServer(NamedTuple):

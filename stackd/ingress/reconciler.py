@@ -36,10 +36,9 @@ from stackd.ingress.haproxy_process import (
 )
 from stackd.ingress.haproxy_runtime import GRACE_SECONDS, HaproxyRuntime, certificates_in
 from stackd.ingress.haproxy_tables import plan_tables
-from stackd.ingress.hung_sessions import BusyServer, has_ended, is_hung
+from stackd.ingress.hung_sessions import BusyServer, Connection, has_ended, is_hung
 from stackd.ingress.passwords import PasswordVerifier
 from stackd.ingress.traffic import TrafficMeter
-from stackd.net.kernel import sock_diag
 from stackd.util.reconciler import ReconcilerThread
 from stackd.util.replaced_code import find_replaced_code
 from stackd.util.retry import Backoff
@@ -97,6 +96,10 @@ class IngressHost(Protocol):
 
     def tasks_on_networks(self) -> Set[TaskId] | None:
         """Return the tasks of this node's networks that haven't ended, on any node, or None if they are unknown."""
+        ...
+
+    def connections(self, namespace: Path) -> Sequence[Connection]:
+        """Return the open TCP connections of a network namespace. Raises OSError."""
         ...
 
     def port_owner(self, port: int) -> str:
@@ -268,7 +271,7 @@ class IngressReconciler:
         if not ended:
             return []
         try:
-            connections = sock_diag.connections(str(folder / NAMESPACE))
+            connections = self._host.connections(folder / NAMESPACE)
         except OSError as error:
             log.warning("failed to read the proxy's connections, closing all those to ended tasks: error=%s", error)
             return ended

@@ -95,7 +95,8 @@ def _proving_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
         return ()
     if view.cluster is None or view.cluster.feature_level < field_level(Task, "early_check_ports"):
         return ()
-    return tuple(sorted(routed_targets(view, earlier_version(service, task) or service)))
+    version = replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
+    return tuple(sorted(routed_targets(view, version)))
 
 
 def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:

@@ -130,7 +130,8 @@ class OverlayReconciler:
         self._members: dict[TaskId, OverlayMember] = {}
         self._tasks_by_network: Counter[NetworkId] = Counter()
         self._endpoints: dict[str, OverlayEndpoint] = {}
-        self._desired: DesiredNetworks = {}
+        self.desired: DesiredNetworks = {}
+        """Other threads may read it: an update replaces it, and never changes it in place."""
         self._effective = EffectiveNetworks()
         self._balancer = LoadBalancer()
         self._next_check_at = 0.0
@@ -159,9 +160,9 @@ class OverlayReconciler:
             self._kernel.check_support()
             if self._kernel.has_tunnels and (reason := self._encryption.open()):
                 log.info("encrypted networks cannot reach other nodes from this node: reason=%s", reason)
-            self._desired = self._file.read()
-            self._vxlan.set_desired(self._desired)
-            self._filter.set_networks(self._desired)
+            self.desired = self._file.read()
+            self._vxlan.set_desired(self.desired)
+            self._filter.set_networks(self.desired)
             for member, namespace in members:
                 self._set_member(member)
                 if member.veths or member.isolation:
@@ -212,14 +213,6 @@ class OverlayReconciler:
             self._merge_updates()
             serving = {id for id, member in self._members.items() if member.serves}
             return any(one.balanced if one.host else one.task_id in serving for one in self._siblings(task_id))
-
-    def tasks_on_networks(self) -> set[TaskId] | None:
-        """Return the tasks that hold an address on one of this node's networks, or None if it knows no network."""
-        with self._lock:
-            if not self._desired:
-                return None
-            services = (service for network in self._desired.values() for service in network.services)
-            return {member.task_id for service in services for member in service.members}
 
     def barrier(self) -> Future[None]:
         """Return a future that completes when all overlay network updates received from managers so far have been applied to
@@ -317,7 +310,7 @@ class OverlayReconciler:
 
     def _siblings(self, task_id: TaskId) -> list[NetworkMember]:
         """Return the other tasks of this task's service, on all nodes."""
-        groups = (service.members for network in self._desired.values() for service in network.services)
+        groups = (service.members for network in self.desired.values() for service in network.services)
         own = next((group for group in groups if any(one.task_id == task_id for one in group)), ())
         return [one for one in own if one.task_id != task_id]
 
@@ -463,7 +456,7 @@ class OverlayReconciler:
         """Save the desired overlay networks to disk, and return the seconds until the next check of the kernel, WireGuard
         handshake retry or batch of rule changes.
         """
-        self._file.save(self._desired)
+        self._file.save(self.desired)
         return max(0.0, min(self._next_check_at, self._encryption.retry_at, self._balancer.batch_due_at) - time.monotonic())
 
     def _check_drift(self, *, count_repairs: bool = True) -> None:
@@ -520,15 +513,15 @@ class OverlayReconciler:
     # Updates from managers
 
     def _merge_updates(self) -> None:
-        before, peers = self._desired, self._peers
+        before, peers = self.desired, self._peers
         for message in self._thread.drain():
-            self._desired = merge_update(self._desired, message)
+            self.desired = merge_update(self.desired, message)
             if message.peers is not None:
                 self._peers, self._key_round = message.peers, message.key_round
         self._sync_wireguard()
-        if self._desired != before or self._peers != peers:
-            self._vxlan.set_desired(self._desired, self._peers or ())
-            self._filter.set_networks(self._desired)
+        if self.desired != before or self._peers != peers:
+            self._vxlan.set_desired(self.desired, self._peers or ())
+            self._filter.set_networks(self.desired)
             self._filter.load()
             if self._vxlan.measure_mtu():
                 self._update_mtu()
@@ -556,7 +549,7 @@ class OverlayReconciler:
     def _sync_wireguard(self) -> None:
         """Configure the WireGuard peers while a local task is on an encrypted network, and remove them otherwise."""
         if self._peers is not None and self._encryption.key:
-            is_needed = any(id in self._desired and self._desired[id].encrypted for id in self._used())
+            is_needed = any(id in self.desired and self.desired[id].encrypted for id in self._used())
             try:
                 self._encryption.sync(self._peers if is_needed else (), self._key_round)
             except OSError as error:
@@ -572,7 +565,7 @@ class OverlayReconciler:
 
     def _update_backends(self) -> None:
         """Pass changes of the services and of the local tasks' health on to DNS and load balancing."""
-        if self._effective.refresh(self._desired):
+        if self._effective.refresh(self.desired):
             self._on_change(self._effective.networks)
             self._balancer.set_backends(self._effective.backends, self._effective.waiting, self._effective.retiring)
 

@@ -190,6 +190,8 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
         site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
         site.run("sync", "--wait")
         upload(site, "first.txt")
+        guide = (EXAMPLE.parents[2] / "docs/guides/ingress-and-https.md").read_text()
+        assert (EXAMPLE / "nginx.conf").read_text() in guide
         client = network.hosts[0].address
         assert f"Version 1, served over https to {client}." in request(site, "-H", "X-Real-IP: 192.0.2.9")
 

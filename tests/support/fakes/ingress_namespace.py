@@ -12,6 +12,7 @@ from typing import Any
 
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment
+from stackd.net.kernel import sock_diag
 
 IN_NEW_NAMESPACE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
 
@@ -40,6 +41,9 @@ class FakeIngressHost:
 
     def tasks_on_networks(self) -> set[TaskId] | None:
         return self.tasks
+
+    def connections(self, namespace: Path) -> list[sock_diag.Connection]:
+        return sock_diag.connections(str(namespace))
 
     def port_owner(self, port: int) -> str:
         return ""

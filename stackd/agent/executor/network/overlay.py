@@ -158,7 +158,11 @@ class OverlayNetworks:
         return self._proxy.connect(self._reconciler, attachments) if self._reconciler is not None else None
 
     def tasks_on_networks(self) -> set[TaskId] | None:
-        return self._reconciler.tasks_on_networks() if self._reconciler is not None else None
+        """Return the tasks that hold an address on one of this node's networks, or None if it knows no network."""
+        if self._reconciler is None or not (networks := self._reconciler.desired):
+            return None
+        services = (service for network in networks.values() for service in network.services)
+        return {member.task_id for service in services for member in service.members}
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
         """Ignore the status callback for standalone containers: only the Docker executor has those, and it tracks them
