@@ -1,4 +1,4 @@
-"""On a server with 1 GiB, a greedy stack without limits harms neither stackd nor the stack beside it."""
+"""On a server with 1 GiB, a greedy stack without limits harms neither stackd nor its neighbor, and one that fits runs."""
 
 import json
 import time
@@ -12,6 +12,12 @@ from tests.vm.lab import service_on
 WORKERS = "for i in $$(seq 30); do dd if=/dev/zero bs=40M count=1 | sleep 9999 & done; exec sleep 9999"
 FORKS = "(for i in $$(seq 8000); do sleep 9999 & done) 2>&1; exec sleep 9999"
 ONE_LARGE_PROCESS = "exec dd if=/dev/zero of=/dev/null ibs=600M obs=601M count=2"
+
+SPARE_MIB = 100
+"""The memory that a program which fits leaves available."""
+
+PROCESSES = 1500
+"""More than systemd gives a container on this guest, and so more than one could have before stackd had a default limit."""
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +67,15 @@ def daemon_and_proxy(guest):
     return guest.run("systemctl show --value -p MainPID stackd; pgrep -f '[h]aproxy.*stackd'").split()
 
 
+def host_memory_mib(guest):
+    lines = (line.split() for line in guest.run("cat /proc/meminfo").splitlines())
+    return {words[0].rstrip(":"): int(words[1]) // 1024 for words in lines}
+
+
+def count_oom_kills(guest):
+    return int(guest.run("awk '$1 == \"oom_kill\" { print $2 }' /proc/vmstat"))
+
+
 def test_stackd_is_protected_and_its_tasks_are_not(small_server):
     for pid in daemon_and_proxy(small_server):
         assert small_server.run(f"cat /proc/{pid}/oom_score_adj") == "-900"
@@ -76,6 +91,48 @@ def test_limits_of_all_tasks_outlast_a_reload_of_systemd(lab, small_server):
     pid = lab.running_task("shop_db")["pid"]
     small_server.run("systemctl daemon-reload")
     eventually(assert_limited)
+
+
+@pytest.mark.parametrize("cache_owner", ["host", "task"])
+def test_task_may_nearly_fill_a_host_whose_memory_is_full_of_page_cache(small_server, cache_owner):
+    write_file = "dd if=/dev/zero of=/large bs=1M count=700 2>/dev/null"
+    kills = count_oom_kills(small_server)
+    if cache_owner == "host":
+        small_server.run(write_file)
+    else:
+        assert in_shop(small_server, f"{write_file} && echo done") == "done"
+    before = host_memory_mib(small_server)
+    size = before["MemAvailable"] - SPARE_MIB
+    assert before["MemFree"] < size / 2, "most of the memory must come from the cache"
+
+    def assert_filled():
+        assert (
+            count_oom_kills(small_server) > kills
+            or host_memory_mib(small_server)["AnonPages"] > before["AnonPages"] + size - 20
+        )
+
+    try:
+        in_shop(small_server, f"(dd if=/dev/zero bs={size}M count=1 | sleep 9999) >/dev/null 2>&1 &")
+        eventually(assert_filled)
+        assert in_shop(small_server, f"{write_file} && cat /large >/dev/null && echo done") == "done"
+        assert_serves(small_server)
+        available = host_memory_mib(small_server)["MemAvailable"]
+        print(f"cached {before['Cached']} MiB, allocated {size} MiB, left available {available} MiB")
+        assert count_oom_kills(small_server) == kills
+    finally:
+        in_shop(small_server, "killall sleep dd; rm -f /large")
+        small_server.run("rm -f /large")
+
+
+def test_task_may_run_many_processes(small_server):
+    kills = count_oom_kills(small_server)
+    try:
+        in_shop(small_server, f"for i in $(seq {PROCESSES}); do sleep 9999 & done >/dev/null 2>&1")
+        assert in_shop(small_server, "pidof sleep | wc -w") == str(PROCESSES)
+        assert_serves(small_server)
+        assert count_oom_kills(small_server) == kills
+    finally:
+        in_shop(small_server, "killall sleep")
 
 
 @pytest.mark.parametrize("program", [WORKERS, FORKS, ONE_LARGE_PROCESS], ids=["workers", "forks", "one-large-process"])
