@@ -28,6 +28,7 @@ INIT_BUILDS := build/enter/init-x86_64 build/enter/init-aarch64
 
 # $(call environment,FOLDER,REQUIREMENTS): install the locked versions, verified by hash, and stackd from this checkout.
 define environment
+	@packaging/check-python.sh $(PYTHON)
 	$(PYTHON) -m venv $(1)
 	$(1)/bin/python $(PIP) install --require-hashes --requirement packaging/$(2)
 	$(1)/bin/python $(PIP) install --no-deps $(BUILD_OPTIONS) --config-settings editable_mode=compat --editable .
