@@ -39,6 +39,7 @@ from stackd.engine.orchestrate.lifecycle import advance_slot
 from stackd.engine.orchestrate.member_waits import mark_waiting_peers, record_awaited
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
+from stackd.engine.orchestrate.suspension import review_ordered_stops, suspend_for_databases
 from stackd.engine.orchestrate.unhealthy import withdraw_unhealthy
 from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
 from stackd.engine.outcome.revision_results import finish_revisions
@@ -57,6 +58,7 @@ from stackd.engine.slots.readiness import schedule_stability_check
 from stackd.engine.slots.restart_order import is_restart_due, restarting_dependencies
 from stackd.engine.slots.silent_peers import review_release_waits
 from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.stops_before import databases_holding_update, is_update_due
 from stackd.engine.slots.stranded import review_stranded
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.volumes import reconcile_volumes
@@ -140,6 +142,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
     run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
+    run_stage("ordered stops", partial(review_ordered_stops, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     run_stage("holds", partial(free_recovered_groups, draft))
     run_stage("health", partial(track_health, draft, dirty))
@@ -222,6 +225,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     present = draft.services.get(service_id) or service
     if present != service:
         slots = SlotSet(draft, present, None)  # a failed update has rolled the service back
+    suspend_for_databases(slots)
     for slot in draft.budgeted(service_id, slots):
         advance_slot(slots, slot)
     orphan_lost(slots)
@@ -237,19 +241,26 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
 
 
 def _update_in_turn(slots: SlotSet, dirty: Dirty) -> None:
-    """Advance a service's rolling update, unless that is a restart which has to wait."""
-    if _restart_waits(slots.draft, dirty, slots.service):
+    """Advance a service's rolling update, unless it has to wait before it begins."""
+    draft = slots.draft
+    service = slots.service
+    if _update_waits(draft, dirty, service):
         return
-    if is_restart_due(slots.draft, slots.service):
+    if is_restart_due(draft, service) or (service.settings.stops_before and is_update_due(draft, service)):
         slots.widen()
     update(slots)
 
 
-def _restart_waits(draft: Draft, dirty: Dirty, service: Service) -> bool:
-    """Return True if a service's restart must wait for its dependencies, and mark it as waiting then."""
-    if waits := bool(restarting_dependencies(draft, service)):
-        dirty.restarting.add(service.id)
+def _update_waits(draft: Draft, dirty: Dirty, service: Service) -> bool:
+    """Return True if a service's update may not begin yet, and mark it as waiting then."""
+    if waits := _is_update_held(draft, service):
+        dirty.held_updates.add(service.id)
     return waits
+
+
+def _is_update_held(draft: Draft, service: Service) -> bool:
+    """Return True if a restart waits for the service's dependencies, or any update for its databases."""
+    return bool(restarting_dependencies(draft, service) or databases_holding_update(draft, service))
 
 
 def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
@@ -284,13 +295,14 @@ def _reconcile_beside_canary(draft: Draft, dirty: Dirty, service: Service) -> No
     """
     slots = SlotSet(draft, stable_version(service), dirty.services[service.id], hides_canaries=True)
     reconcile_volumes(slots)
+    suspend_for_databases(slots)
     for slot in draft.budgeted(service.id, slots):
         advance_slot(slots, slot)
     orphan_lost(slots)
     if may_create := _may_have_tasks(slots, dirty, service):
         _orchestrate(slots)
     suspend_update(slots)
-    fill_canary(draft, service, may_create=may_create and not _restart_waits(draft, dirty, service))
+    fill_canary(draft, service, may_create=may_create and not _update_waits(draft, dirty, service))
 
 
 def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
@@ -355,7 +367,7 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     watch_deadline(draft, service)
     reaper.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
-    if service_id in dirty.restarting and not restarting_dependencies(draft, service):
+    if service_id in dirty.held_updates and not _is_update_held(draft, service):
         draft.more[service_id] = None
     if service_id in dirty.waiting and not still_waits(draft, service):
         draft.more[service_id] = None

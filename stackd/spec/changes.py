@@ -29,6 +29,7 @@ _SECTIONS = {
     "limits": "deploy.resources.limits",
     "reservations": "deploy.resources.reservations",
     "placement": "deploy.placement",
+    "stops_before": "x-stackd.stops_before",
     "each_deploy": "x-stackd.run",
     "job_timeout_ns": "x-stackd.run.timeout",
     "run": "x-stackd.run",

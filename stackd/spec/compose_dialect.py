@@ -14,10 +14,11 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from stackd.spec.depends_on import awaited_to_complete
 from stackd.spec.document import NetworkDocument, RestartDocument, ServiceDocument, StackDocument, VolumeDocument
 from stackd.spec.merge import merge_records, merge_services
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
-from stackd.spec.stack import DependencyCondition, RestartCondition, ServiceMode
+from stackd.spec.stack import RestartCondition, ServiceMode
 
 Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 
@@ -160,12 +161,7 @@ def _merged(lower: dict[str, Definition], upper: dict[str, Definition]) -> dict[
 
 def with_compose_meaning(document: StackDocument) -> StackDocument:
     """Return `document` with the settings that make its services behave as they do under Compose."""
-    awaited = {
-        name
-        for service in document.services.values()
-        for name, dependency in service.depends_on.items()
-        if dependency is not None and dependency.condition == DependencyCondition.COMPLETED
-    }
+    awaited = awaited_to_complete(document)
     services = {name: _as_job(one) if name in awaited else one for name, one in document.services.items()}
     return replace(document, services={name: _with_literal_braces(_with_restart(one)) for name, one in services.items()})
 

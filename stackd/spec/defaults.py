@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MILLISECOND, MINUTE, SECOND, Duration
 from stackd.spec.compose_dialect import with_compose_meaning
+from stackd.spec.depends_on import all_dependencies, awaited_to_complete
 from stackd.spec.deploy import JOB_MODES, mode_of, settings_of
 from stackd.spec.document import (
     DeployDocument,
@@ -63,6 +64,8 @@ def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackD
             services[name] = _with_extension(services[name], on_failure=_on_failure(services[name], around).value)
         is_tier = includes_defaults(line, "1.3") and name in behind_routes() and _may_be_application(meant.services[name])
         services[name] = _filled(services[name], meant, line, as_compose=as_compose, is_tier=is_tier)
+        if includes_defaults(line, "1.3") and name not in behind_routes():
+            services[name] = _with_databases(services[name], meant)
     return replace(document, services=services)
 
 
@@ -168,6 +171,25 @@ def _as_inner_tier(service: ServiceDocument, line: str) -> ServiceDocument:
     if service.expose and includes_defaults(line, "1.3"):
         service = _with_extension(service, wait_for_ports=True)
     return service
+
+
+def _with_databases(service: ServiceDocument, stack: StackDocument) -> ServiceDocument:
+    """Let a service that serves no route stop before the databases that it depends on, unless it asks to start first."""
+    meant = stack.services[service.name]
+    orders = (settings_of(meant).update.order, meant.extension.drain)
+    if _has_route(meant) or mode_of(meant) in JOB_MODES or UpdateOrder.START_FIRST in orders:
+        return service
+    dependencies = sorted(all_dependencies(meant, stack) & stack.services.keys())
+    databases = tuple(name for name in dependencies if _may_be_database(stack.services[name], stack))
+    return _with_extension(service, stops_before=databases or None)
+
+
+def _may_be_database(service: ServiceDocument, stack: StackDocument) -> bool:
+    """Return True for a known database, cache or broker, and for any service with data that two versions can't share."""
+    if mode_of(service) in JOB_MODES or service.name in awaited_to_complete(stack):
+        return False
+    mounts = _written_mounts(without_shareable_mounts(service))
+    return is_known_store(service) or any(not (_is_log_or_cache(mount) or mount.source.endswith(".sock")) for mount in mounts)
 
 
 def _services_behind_routes(stack: StackDocument) -> set[str]:

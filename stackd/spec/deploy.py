@@ -85,6 +85,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         labels=pairs(deploy.labels),
         endpoint_mode=enum_or_default(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
         depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
+        stops_before=tuple(sorted(set(extension.stops_before or ()))),
         drain_start_first=extension.drain == "start-first",
         drain_stop_first=extension.drain == "stop-first" and update.order is UpdateOrder.START_FIRST,
         when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),

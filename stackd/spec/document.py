@@ -259,6 +259,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: str = ""
     group: str | None = None
     defaults: str = ""
+    stops_before: tuple[str, ...] | None = None
     max_crashes: int | None = None
     unless_data: tuple[str, ...] = ()
     logs_and_caches: str = ""

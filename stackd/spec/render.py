@@ -165,7 +165,10 @@ def _extension(section: Extension) -> dict[str, Any]:
         "confirm": list(section.confirm),
         "route": [_route(one.value) for one in section.routes],
     }
-    return {name: value for name, value in keys.items() if value not in (None, "", [])}
+    rendered = {name: value for name, value in keys.items() if value not in (None, "", [])}
+    if section.stops_before is not None:  # an empty list overrides the default
+        rendered["stops_before"] = sorted(set(section.stops_before))
+    return rendered
 
 
 def _canary(canary: CanaryDocument) -> dict[str, Any] | bool:

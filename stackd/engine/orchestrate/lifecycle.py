@@ -25,6 +25,8 @@ from stackd.base.time import Instant, after
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at, restart_old_version
 from stackd.engine.orchestrate.member_waits import members_holding_eviction
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
+from stackd.engine.orchestrate.suspension import stays_suspended
+from stackd.engine.slots.dependent_waits import waits_for_dependents
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
 from stackd.engine.slots.readiness import is_ready, takes_over_at
@@ -50,6 +52,7 @@ from stackd.engine.slots.slots import (
     is_unplaceable,
     task_eviction_reason,
 )
+from stackd.engine.slots.stops_before import may_delay_eviction, stays_for_database
 from stackd.engine.slots.stranded import may_strand
 from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.state.dirty import GLOBAL_MODES
@@ -160,10 +163,12 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
 
 
 def _stays_for_others(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
-    """Record and return whether a task's eviction waits for a migration, or for a missing member."""
+    """Record and return whether a task's eviction waits: for a migration, a missing member, its database or its dependents."""
     draft = slots.draft
     attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
     stays = bool(attempts or (must_leave and members_holding_eviction(draft, slots.service, task)))
+    if must_leave and not stays and may_delay_eviction(draft, task):
+        stays = stays_for_database(draft, slots.service, task) or waits_for_dependents(slots, task)
     if stays or task.held_since:
         slots.change(task, held_since=eviction_version(draft, task) if stays else 0)
         draft.wake(next_review(draft, attempts), slots.service.id)
@@ -218,6 +223,10 @@ def _start_due(slots: SlotSet, slot: Slot) -> None:
     for task in slot.live:
         if task.desired is not TaskState.READY:
             continue
+        if task.is_suspended:
+            if stays_suspended(slots, task):
+                continue
+            task = slots.change(task, is_suspended=False)
         gate = task.gate
         if gate is not None and gate.not_before > draft.now:
             draft.wake(gate.not_before, slots.service.id)

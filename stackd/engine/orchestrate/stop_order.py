@@ -5,12 +5,13 @@ from __future__ import annotations
 from stackd.base.levels import field_level
 from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.job_attempts import is_migration, may_be_running, migrations_using, running_attempts
-from stackd.engine.slots.slots import is_lost
+from stackd.engine.slots.slots import is_lost, node_condition
+from stackd.engine.slots.stops_before import may_delay_eviction
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import has_process
-from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 
 
@@ -19,12 +20,11 @@ def attempts_holding_eviction(view: View, service: Service, task: Task) -> list[
 
     A drain waits unless it is forced, and so does a change of the node's labels or resources. A failed node doesn't.
     """
-    node, status = view.nodes.get(task.node_id), view.node_statuses.get(task.node_id)
-    if node is None or status is None or status.state is NodeState.DOWN or node.is_drain_forced or node.leaving:
+    if not may_delay_eviction(view, task):
         return []
     if view.cluster is None or view.cluster.feature_level < field_level(Task, "held_since") or not may_be_running(view, task):
         return []
-    if status.trouble and not has_process(view.status_of(task.id).state):
+    if node_condition(view, task.node_id) and not has_process(view.status_of(task.id).state):
         return []  # the node can't start it
     if is_migration(view, service):
         return [task]
@@ -52,6 +52,6 @@ def mark_waiting_stops(draft: Draft, dirty: Dirty) -> None:
         stopped = (one.id for one in draft.services_of_stack(stack) if one.stop is not None)
         dirty.mark(one for one in stopped if draft.ledger.running.count(one) or draft.ledger.underway.count(one))
     stacks = {one.stack for one in marked}
-    for task in draft.tasks_with_held_eviction():
+    for task in (*draft.tasks_with_held_eviction(), *draft.tasks_in_ordered_stop()):
         if (service := draft.services.get(task.service_id)) is not None and service.stack in stacks:
             dirty.mark_slot(service.id, slot_key(task))

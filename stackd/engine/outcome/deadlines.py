@@ -25,6 +25,7 @@ from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, takes_o
 from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
+from stackd.engine.slots.stops_before import databases_holding_update, is_ready_to_stop
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service
@@ -77,6 +78,8 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
         return False
     rollout, config = put_rollout(draft, rollout, progress_at=draft.now), update_config_of(service, rollout)
     if has_excused_wait(draft, service) or is_restart_due(draft, service):
+        return False
+    if is_ready_to_stop(draft, service) or databases_holding_update(draft, service):
         return False
     if unfinished_canary(draft, service) is None and hand_over(draft, service, rollout):
         return True

@@ -396,6 +396,8 @@ def explain_task(view: View, task: Task) -> str:
 
 def _explain_hold(view: View, task: Task) -> str:
     gate = task.gate
+    if task.is_suspended:
+        return "prepared, waiting for the services in `stops_before` to be replaced"
     if gate is None:
         return "prepared, waiting for its turn in the update"
     if gate.not_before > view.now:

@@ -12,10 +12,12 @@ import msgspec
 
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant, after
+from stackd.engine.slots.dependent_waits import waits_for_dependents
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.manifest_retention import entry_has_space, retain_manifests
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.stops_before import is_ready_to_stop
 from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task
@@ -44,12 +46,15 @@ def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
 
 def remove_all(slots: SlotSet) -> None:
     """Mark all tasks of a removed service for removal. Do nothing if only some replica slots are being reconciled, because an
-    earlier full reconciliation has marked the tasks.
+    earlier full reconciliation has marked the tasks, unless it had to wait for dependents.
     """
+    if is_ready_to_stop(slots.draft, slots.service):
+        slots.widen()
     if slots.scope is not None:
         return
     for task in slots.draft.budgeted(slots.service.id, [task for slot in slots for task in slot.tasks]):
-        slots.remove(task, "the service was removed")
+        if not (is_live(task) and waits_for_dependents(slots, task)):
+            slots.remove(task, "the service was removed")
 
 
 def reap(slots: SlotSet) -> None:

@@ -20,6 +20,7 @@ from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.readiness import healthy_at
 from stackd.engine.slots.restart_order import restarting_dependencies
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
+from stackd.engine.slots.stops_before import databases_holding_update
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -76,7 +77,11 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         needed = (one for one in _dependency_blockers(view, service) if one.service not in peers)
         return [*_data_blockers(view, service), *_running_jobs(view, users), *needed] or list(_group_blockers(view, service))
     if has_started(view, service):
-        return [UpdateBlocker(one, f"waits until {one.name} has restarted") for one in restarting_dependencies(view, service)]
+        restarts = [
+            UpdateBlocker(one, f"waits until {one.name} has restarted") for one in restarting_dependencies(view, service)
+        ]
+        databases = databases_holding_update(view, service)
+        return restarts or [UpdateBlocker(database, f"waits until {database.name} is updated") for database in databases]
     is_new = service.previous is None or bool(service.iteration)
     ordered = [one for one in _dependency_blockers(view, service) if is_new or one.service.iteration]
     return [

@@ -83,7 +83,7 @@ class Dirty:
     - `garbage`: a spec, network, config or secret may have lost its last reference.
     - `stability_due`: services whose running tasks may have run long enough to count as stable.
     - `waiting`: services found waiting for dependencies, which may have progressed since.
-    - `restarting`: the same, for services whose restart waits.
+    - `held_updates`: the same, for services whose rolling update may not begin yet.
     """
 
     services: dict[ServiceId, Scope] = field(default_factory=dict)
@@ -93,7 +93,7 @@ class Dirty:
     unaddressed: set[TaskId] = field(default_factory=set)
     stability_due: set[ServiceId] = field(default_factory=set)
     waiting: set[ServiceId] = field(default_factory=set)
-    restarting: set[ServiceId] = field(default_factory=set)
+    held_updates: set[ServiceId] = field(default_factory=set)
 
     def mark(self, services: Iterable[ServiceId]) -> None:
         """Mark all replica slots of the given services for reconciliation."""

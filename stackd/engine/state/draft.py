@@ -84,6 +84,7 @@ class Draft(Tables):
     - `more`, `unfilled`: services whose changes did not fit into the log entry. The former must be reconciled again; the
       latter only lack tasks, addresses or another attempt at scheduling.
     - `opened`: the replica slots that got their first task.
+    - `ready_to_stop`: the tasks that would have been stopped, but wait for their dependents.
     - `tied_tasks`: a cache of the tasks with data on each silent node (`slots.silent_peers`).
     - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.
@@ -101,6 +102,7 @@ class Draft(Tables):
         self.more: dict[ServiceId, None] = {}
         self.unfilled: dict[ServiceId, None] = {}
         self.opened: set[tuple[ServiceId, int, NodeId]] = set()
+        self.ready_to_stop: set[TaskId] = set()
         self.tied_tasks: dict[NodeId, list[TaskId]] = {}
         self.actor = SYSTEM
         self.rewind: Rewind | None = None

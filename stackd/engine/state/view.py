@@ -106,6 +106,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             stranded = (f"stranded:{row.service_id}",) if row.stranded is not None else ()
             held = ("held-evictions",) if row.held_since and row.desired <= TaskState.COMPLETE else ()
             buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced, *stranded, *held)
+            if (row.ready_to_stop_at or row.is_suspended) and row.desired <= TaskState.COMPLETE:
+                buckets = (*buckets, "ordered-stops")
             if row.replaces or row.gate is not None:
                 return (*buckets, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
             is_transitioning = row.desired is TaskState.READY or (row.is_canary and row.desired <= TaskState.COMPLETE)
@@ -117,6 +119,7 @@ def buckets_of(row: Row) -> tuple[str, ...]:
         case Service():
             needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
             depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
+            depends |= {f"stops-before:{row.stack}_{name}": None for name in (row.next or row).settings.stops_before}
             member = f"stack:{row.stack}" if row.one_off is None else f"one-offs:{row.stack}"
             triggered = ("triggered-jobs",) if row.runs is not None else ()
             restoring = ("restoring",) if (row.next or row).settings.restores_missing else ()
@@ -366,6 +369,10 @@ class View:
         names = (service.name, f"{service.stack}_{service.name}") if service.name == service.stack else (service.name,)
         return [row for name in names for row in self._rows(Service, f"dependents:{name}") if row.stack == service.stack]
 
+    def services_stopping_before(self, service: Service) -> list[Service]:
+        """Return the services of the same stack whose `stops_before` names `service`, including those being removed."""
+        return [row for row in self._rows(Service, f"stops-before:{service.name}") if row.stack == service.stack]
+
     def service_named(self, name: str) -> Service | None:
         """Return the service with the given full name (`shop_web`), or None. Services being removed are not found.
 
@@ -400,6 +407,10 @@ class View:
 
     def tasks_with_held_eviction(self) -> list[Task]:
         return self._rows(Task, "held-evictions")
+
+    def tasks_in_ordered_stop(self) -> list[Task]:
+        """Return the live tasks that wait for their dependents to stop, and those that are suspended."""
+        return self._rows(Task, "ordered-stops")
 
     def ingress_nodes(self) -> list[Node]:
         """Return the nodes that have the `stackd.entry` label, which enables the HTTP ingress proxy. Nodes on which its value

@@ -6,9 +6,11 @@ from datetime import UTC, datetime
 
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import describe_verdict
+from stackd.engine.slots.dependent_waits import awaited_dependents
 from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
+from stackd.engine.slots.stops_before import is_ready_to_stop
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
@@ -42,7 +44,9 @@ def update_rollout_message(draft: Draft, service: Service) -> None:
 
 
 def _describe_wait(view: View, service: Service, rollout: Rollout) -> str:
-    """Describe the monitor period or the delay that a rollout is waiting for, or return ""."""
+    """Describe the dependents, the monitor period or the delay that a rollout is waiting for, or return ""."""
+    if is_ready_to_stop(view, service) and (dependents := awaited_dependents(view, service)):
+        return f"waiting for {', '.join(sorted(dependents))} to stop first"
     config, left = update_config_of(service, rollout), rollout.total - rollout.done
     new = (task for task in view.transitioning_tasks(service.id) if task.rollout == rollout.generation and task.replaces)
     first = [monitor_end(view, service, ready_at(view, task)) for task in new if is_ready(view, task) and not rollout.done]

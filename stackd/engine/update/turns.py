@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.base.time import after
+from stackd.engine.slots.dependent_waits import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.restart_attempts import attempts_so_far
@@ -22,6 +23,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.update.fitness import Fitness
 from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
+from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import Allowance, is_missing
 from stackd.spec.stack import UpdateOrder
 
@@ -86,7 +88,8 @@ class Turns:
                 continue
             stops_ready = not self._starts_first(one) and any(is_ready(draft, task) for task in one.old)
             if self._can_start(one) and (allowance.stops > 0 or not stops_ready):
-                self._start_turn(one)
+                if not self._waits_for_dependents(one):
+                    self._start_turn(one)
                 allowance.turns -= 1
                 allowance.stops -= stops_ready
             elif one.fitness is Fitness.DOUBTFUL:
@@ -96,6 +99,16 @@ class Turns:
                     unplaceable += 1
                 else:
                     reserved += one.new is None or one.new.gate is None
+
+    def _waits_for_dependents(self, replica: Replica) -> bool:
+        """Return True if a replica keeps its turn unused until its dependents have stopped. That time isn't the update's."""
+        new = replica.new
+        if new is not None and self._starts_first(replica) and self._draft.status_of(new.id).state < TaskState.READY:
+            return bool(awaited_dependents(self._draft, self._service))  # they stop only for a task that is prepared
+        waits = [waits_for_dependents(self._slots, task) for task in replica.old]
+        if not any(waits) and any(task.ready_to_stop_at for task in replica.old):
+            self._rollout = put_rollout(self._draft, self._rollout, progress_at=self._draft.now)
+        return any(waits)
 
     def _fails_its_check(self, replica: Replica) -> bool:
         """Return True if a replica runs but isn't ready. One that was restarted during the update may just be starting."""

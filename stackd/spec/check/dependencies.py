@@ -1,9 +1,11 @@
-"""Checks `depends_on` for undefined services and cycles."""
+"""Checks `depends_on` for undefined services and cycles, and that `stops_before` names dependencies."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from stackd.spec.depends_on import all_dependencies
+from stackd.spec.deploy import JOB_MODES, mode_of
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.nodes import nearest
 from stackd.spec.path_problems import PathProblems
@@ -15,10 +17,24 @@ def check_dependencies(document: StackDocument, problems: PathProblems) -> None:
         for name, dependency in service.depends_on.items():
             if name not in services and (dependency is None or dependency.required):
                 _report_undefined(service, name, document, problems, is_short=dependency is None)
+        if service.extension.stops_before:
+            _check_stops_before(service, document, problems)
     for cycle in _find_cycles(services):
         path = f"services.{cycle[0]}.depends_on"
         message = f"dependency cycle between services: {' -> '.join((*cycle, cycle[0]))}"
         problems.key_error("spec.dependency.cycle", message, path, "remove one of these dependencies")
+
+
+def _check_stops_before(service: ServiceDocument, document: StackDocument, problems: PathProblems) -> None:
+    path = f"{service.path}.x-stackd.stops_before"
+    if mode_of(service) in JOB_MODES:
+        message = f"{path} has no effect: a job is left to finish"
+        problems.key_warning("spec.key.ignored", message, path, "remove it")
+    dependencies = all_dependencies(service, document)
+    for name in service.extension.stops_before or ():
+        if name not in dependencies:
+            message = f'{path}: {service.name} does not depend on "{name}"'
+            problems.key_error("spec.reference.undefined", message, path, f"add {name} to depends_on, or remove it here")
 
 
 def _report_undefined(

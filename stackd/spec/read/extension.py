@@ -64,6 +64,7 @@ def read_service_extension(value: Value) -> Extension:
         backup=backup,
         routes=routes,
         confirm=confirm,
+        stops_before=fields.read("stops_before", Value.distinct_texts, None),
     )
 
 

@@ -152,7 +152,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup confirm on_failure route",
+    " backup confirm on_failure route stops_before",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,

@@ -240,13 +240,14 @@ class ServiceSettings(Record):
     """None is like KEEP, but nobody has chosen it."""
     unless_silent: Annotated[tuple[UnlessData, ...], since(9)] = ()
     """The orders that don't apply to a replica that listens on no port, such as a worker."""
+    finish_time_ns: Annotated[Duration, since(9)] = Duration(0)
+    """The time for which a task that was replaced start-first may finish its requests (`engine.slots.finishing`)."""
+    stops_before: Annotated[tuple[str, ...], since(9)] = ()
+    """The short names of the dependencies, such as databases, that wait for this service if both stop."""
 
     @property
     def returns_with_release(self) -> bool:
         return self.on_failure is OnFailure.REVERT_UNLESS_DATA
-
-    finish_time_ns: Annotated[Duration, since(9)] = Duration(0)
-    """The time for which a task that was replaced start-first may finish its requests (`engine.slots.finishing`)."""
 
     @property
     def ignores_ports(self) -> bool:

@@ -152,6 +152,7 @@ services:
     x-stackd:
       drain: start-first
       executor: process
+      stops_before: [db]
       hold_connections: false
       on_failure: keep
       update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],

@@ -238,6 +238,10 @@ class Task(Record, tag="task"):
     """Like `must_serve`, but only a guess: the published ports that its predecessor opened after its start."""
     early_check_ports: Annotated[tuple[int, ...], since(9)] = ()
     """The ports on which it must be reachable before an early check counts."""
+    ready_to_stop_at: Annotated[Instant, since(9)] = Instant(0)
+    """The time since which it runs on only until its dependents have stopped, or 0 (`slots.dependent_waits`)."""
+    is_suspended: Annotated[bool, since(9)] = False
+    """True while it may not start, because its replica has stopped before a database (`orchestrate.suspension`)."""
 
     @property
     def key(self) -> str:
