@@ -29,6 +29,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
+from stackd.spec.implied_jobs import with_single_run
 from stackd.spec.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
 from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
@@ -94,12 +95,15 @@ class _Decider:
         if service.corrections and self.level < field_level(ServiceSpec, "corrections"):
             manifest = replace(manifest, settings=service.without_corrections(manifest.settings))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
-        if not (service.compose_keys or has_seeds or service.implied_lifecycle):
+        if not (service.compose_keys or has_seeds or service.implied_lifecycle or service.runs_once_as):
             return manifest, []
         name = self._view.full_service_name(stack, service.name)
         present = self._view.service_named(name)
         keys = [key for key in service.compose_keys if self.can_record or key.name not in _AFTER_UPGRADE]
         task = self.specs[manifest.spec].spec
+        if service.runs_once_as is not None:
+            task, settings = with_single_run(task, manifest.settings, service.runs_once_as)
+            manifest = replace(manifest, settings=settings)
         if service.implied_lifecycle is not None and self._follows_compose(present):
             task, settings = with_lifecycle(task, manifest.settings, service.implied_lifecycle)
             manifest = replace(manifest, settings=settings)

@@ -1,4 +1,4 @@
-"""Keeps an upgrade from deploying a stack just because its `defaults` line now fills in more (design/067). No I/O."""
+"""Keeps an upgrade from deploying a stack just because stackd now reads more from its file (design/067). No I/O."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from stackd.engine.state.holds import is_rejected
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.release_history import current_release, definition_of
 from stackd.engine.state.view import View
+from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import StackSpec
 
 
@@ -26,12 +28,23 @@ def defer_corrections(view: View, stack: StackSpec, manifest: StackManifest) -> 
     pairs = zip(stack.services, manifest.services, strict=True)
     services = (replace(prepared, settings=service.without_corrections(prepared.settings)) for service, prepared in pairs)
     earlier = replace(manifest, services=tuple(services))
+    return earlier if _is_deployed_or_held(view, earlier) else manifest
+
+
+def defer_single_runs(view: View, stack: StackSpec, prepared: PreparedStacks) -> StackSpec:
+    """Return a source's stack without `runs_once_as` if it is deployed or held in that form, or else unchanged."""
+    if not any(service.runs_once_as for service in stack.services):
+        return stack
+    earlier = replace(stack, services=tuple(replace(service, runs_once_as=None) for service in stack.services))
+    (manifest,) = apply_compose_keys(view, (earlier,), prepared).prepared.manifests
+    return earlier if _is_deployed_or_held(view, defer_corrections(view, earlier, manifest)) else stack
+
+
+def _is_deployed_or_held(view: View, manifest: StackManifest) -> bool:
     source = view.sources.get(manifest.owner.source)
-    if source is not None and is_rejected(view, source, earlier):
-        return earlier
-    release = current_release(view, stack.name)
+    if source is not None and is_rejected(view, source, manifest):
+        return True
+    release = current_release(view, manifest.name)
     if release is None or (row := view.manifests.get(release.manifest)) is None:
-        return manifest
-    if definition_of(view, row.stack) == definition_of(view, earlier):
-        return earlier
-    return manifest
+        return False
+    return definition_of(view, row.stack) == definition_of(view, manifest)

@@ -15,7 +15,7 @@ from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.compose_keys import apply_compose_keys
-from stackd.manager.deploy.corrected_defaults import defer_corrections
+from stackd.manager.deploy.corrected_defaults import defer_corrections, defer_single_runs
 from stackd.manager.deploy.image_tags import pin_unchanged
 from stackd.manager.deploy.orphaned_volumes import changes_volumes
 from stackd.manager.deploy.staging import PreparedStacks, merge
@@ -74,6 +74,7 @@ class _Draft(NamedTuple):
 
 
 def _draft_stack(view: View, stack: StackSpec, prepared: PreparedStacks, keeps_images: bool) -> _Draft:
+    stack = defer_single_runs(view, stack, prepared)
     prepared, ignored, refusal = apply_compose_keys(view, (stack,), prepared)
     prepared = replace(prepared, manifests=(defer_corrections(view, stack, prepared.manifests[0]),))
     violations = refusal.violations if refusal is not None else ()

@@ -17,18 +17,21 @@ from stackd.spec.document import (
     Located,
     PlacementDocument,
     ServiceDocument,
+    StackDocument,
 )
+from stackd.spec.implied_jobs import mode_of_single_run
 from stackd.spec.nodes import shortened
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.plain.table import unconfirmed_keys
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 
 
-def check_service(service: ServiceDocument, problems: PathProblems) -> None:
+def check_service(service: ServiceDocument, stack: StackDocument, problems: PathProblems) -> None:
     checker = _Checker(service, problems)
     checker.check_image()
     checker.check_mode()
-    checker.check_restart()
+    if mode_of_single_run(service, stack) is None:
+        checker.check_restart()
     checker.check_update()
     checker.check_max_replicas_per_node()
     checker.check_resources()

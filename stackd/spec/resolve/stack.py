@@ -24,6 +24,7 @@ from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reserva
 from stackd.spec.digest import blob_digest
 from stackd.spec.docker_socket import mounts_usual_socket
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
+from stackd.spec.implied_jobs import mode_of_single_run
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.path_problems import PathProblems
@@ -167,6 +168,7 @@ class _Resolver:
             settings=settings,
             compose_keys=self._compose_keys[service.name],
             corrections=service.extension.corrections,
+            runs_once_as=mode_of_single_run(service, self._document),
         )
 
     # Objects

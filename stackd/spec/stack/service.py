@@ -316,6 +316,8 @@ class ServiceSpec(Record):
     """With `env_file: compose` and no dialect, the rules that the cluster applies unless the service was deployed without."""
     corrections: Annotated[tuple[str, ...], since(9)] = ()
     """The fields of `settings` that the `defaults` line has filled in, and that stackd 1.2 didn't have."""
+    runs_once_as: Annotated[ServiceMode | None, since(9)] = None
+    """The mode that the cluster gives it, without restarts, because others await its completion (`spec.implied_jobs`)."""
 
     def without_corrections(self, settings: ServiceSettings) -> ServiceSettings:
         """Return the service's `settings` as stackd 1.2 would have read them from the same file."""
