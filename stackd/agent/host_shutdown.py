@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
@@ -62,9 +62,8 @@ class HostShutdown:
                     while self._is_connected() and any(one.assignment.desired <= TaskState.COMPLETE for one in tasks.started()):
                         await asyncio.sleep(_POLL_SECONDS)
         tasks.stop_for_host()
-        longest_ns = max((one.spec.drain_time_ns + one.spec.container.stop_grace_ns for one in tasks.started()), default=0)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(longest_ns / SECOND + KILL_MARGIN_SECONDS):
+            async with asyncio.timeout(_stop_time_ns(tasks.started()) / SECOND + KILL_MARGIN_SECONDS):
                 await tasks.wait_stopped()
         await self.sync_with_leader()  # it starts the replacements once it has the final statuses
         return tasks.started()
@@ -79,3 +78,16 @@ class HostShutdown:
                     await self._renewed.wait()
         except TimeoutError:
             log.warning("the leader did not respond during the shutdown: seconds=%s", seconds)
+
+
+def _stop_time_ns(started: Sequence[TaskRunner]) -> int:
+    """Return the time that the tasks may take to stop. Databases begin only after their dependents."""
+    longest = 0
+    dependents: dict[str, int] = {}
+    for runner in started:
+        needed = runner.spec.drain_time_ns + runner.spec.container.stop_grace_ns
+        longest = max(longest, needed)
+        if runner.assignment.stops_before:
+            service = runner.assignment.service
+            dependents[service] = max(needed, dependents.get(service, 0))
+    return longest + sum(dependents.values())

@@ -17,11 +17,13 @@ from stackd.agent.executor.base import (
     AdoptedTask,
     Controller,
     ExitStatus,
+    LocalTasks,
     OnChecking,
     TaskContext,
     TaskExitedError,
     TaskHandle,
     UntilListening,
+    before_program,
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.health import resolve_health_check
@@ -73,6 +75,14 @@ class FakeController:
             return None
         self._is_started = container.running or container.exit_code is not None
         return AdoptedTask(handle=_handle(container), running=container.running, exit=_exit(container))
+
+    async def check_ports(self, others: LocalTasks) -> None:
+        self._check_ports()
+
+    def _check_ports(self) -> None:
+        for port in self._context.spec.ports:
+            if port.published in self._host.busy_ports:
+                raise TaskFault("fake.port.in_use", f"port {port.published}/{port.protocol} is already in use on this host")
 
     async def prepare(self) -> TaskHandle:
         seconds = self._behaviour.pull_seconds
@@ -128,8 +138,10 @@ class FakeController:
         container = self._container()
         if not (container.running or self._is_started):
             await self._delay(None, 0.01, 0.2)
-            if self._behaviour.fails_at_start:
-                raise TaskFault("fake.start.failed", "exec: no such file or directory")
+            with before_program():
+                self._check_ports()
+                if self._behaviour.fails_at_start:
+                    raise TaskFault("fake.start.failed", "exec: no such file or directory")
             container.image = self._context.spec.container.image
             container.secrets = tuple(self._context.files[ref.digest] for ref in self._context.spec.container.secrets)
             self._host.start(container, self._behaviour)

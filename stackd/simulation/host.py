@@ -221,6 +221,8 @@ class FakeHost:
         self.registry_up = True
         self.registry_is_overloaded = False
         """If True, pulls fail with an error that the agent retries."""
+        self.busy_ports: set[int] = set()
+        """The ports on which programs listen that aren't tasks."""
         self.prefetched: dict[str, float] = {}
         """The time at which the pull of each image that was asked for ahead ends."""
         self.watchers: list[Callable[[FakeHost, Container], None]] = []

@@ -8,7 +8,8 @@ Engine are passed on unchanged.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -24,7 +25,7 @@ from stackd.agent.executor.storage import StorageBackend
 from stackd.api.agent.messages import Assignment, LocalImagesReport, LocalImagesRequest, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
-from stackd.base.errors import TaskFault
+from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.data_identity import (
@@ -111,6 +112,29 @@ class TaskExitedError(TaskFault):
         self.exit = ended
 
 
+class NeverRanError(TaskFault):
+    """The task's start has failed for good, before its program was executed."""
+
+
+@contextmanager
+def before_program() -> Iterator[None]:
+    """Turn the permanent faults of a block that runs none of the task's program into NeverRanError."""
+    try:
+        yield
+    except TaskFault as fault:
+        if fault.retry is not Retry.NEVER or isinstance(fault, TaskExitedError):
+            raise
+        raise NeverRanError(fault.code, fault.message, hint=fault.hint) from fault
+
+
+@dataclass(frozen=True, slots=True)
+class LocalTasks:
+    """The published ports, as protocol and number, and the first processes of a node's other unfinished tasks."""
+
+    ports: frozenset[tuple[str, int]] = frozenset()
+    pids: frozenset[int] = frozenset()
+
+
 @dataclass(frozen=True, slots=True)
 class AdoptedTask:
     """The state in which a task was found on the host, for example after a daemon restart: created but not started (no pid and
@@ -142,8 +166,17 @@ class Controller(Protocol):
         """
         ...
 
+    async def check_ports(self, others: LocalTasks) -> None:
+        """Raise TaskFault if the task is sure not to get a published port. Those of `others` count as free, because the
+        scheduler orders the tasks that need them.
+        """
+        ...
+
     async def prepare(self) -> TaskHandle:
-        """Prepare the task to start: pull the image, create the container, and set up its files and networks."""
+        """Prepare the task to start: pull the image, create the container, and set up its files and networks.
+
+        Also reject it for a missing device, program or user, if its assignment asks for these checks.
+        """
         ...
 
     async def prestart(self) -> None:

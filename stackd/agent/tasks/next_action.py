@@ -40,6 +40,7 @@ class Wait(enum.Enum):
     LEASE = "waiting for a lease from the manager"
     PREDECESSOR = "waiting for the previous task in this slot to stop"
     NETWORK_USERS = "waiting for other tasks in this task's network namespace to stop"
+    DEPENDENTS = "waiting for the tasks that depend on this one to stop"
     VOLUME = "waiting for a volume backup or restore to finish"
 
 
@@ -66,6 +67,8 @@ class LocalOrders:
     is_host_stopping: bool = False
     is_hurried: bool = False
     """The host is shutting down, so a stop that is under way doesn't wait for requests."""
+    has_begun_stop: bool = False
+    """The task may have got its stop signal, so it no longer waits for its dependents."""
 
 
 class Surroundings(NamedTuple):
@@ -83,6 +86,8 @@ class Surroundings(NamedTuple):
     """Returns True while another task runs in this task's network namespace."""
     is_slot_taken: Callable[[], bool] = bool
     """Returns True while this node has an unfinished task in this task's slot."""
+    has_stopping_dependents: Callable[[], bool] = bool
+    """Returns True while a task on this node that `stops_before` this one is stopping."""
 
 
 def next_action(
@@ -92,8 +97,11 @@ def next_action(
     if presence is Presence.UNKNOWN:
         return Operation.ADOPT
     is_wanted = desired <= TaskState.COMPLETE
-    if (orders.is_host_stopping or not is_wanted) and has_process(state) and node.is_network_in_use():
-        return Wait.NETWORK_USERS
+    if (orders.is_host_stopping or not is_wanted) and has_process(state):
+        if node.is_network_in_use():
+            return Wait.NETWORK_USERS
+        if not (orders.has_begun_stop or orders.is_fenced_off) and node.has_stopping_dependents():
+            return Wait.DEPENDENTS
     if orders.is_host_stopping and has_process(state):
         return Operation.STOP_FOR_HOST
     if is_wanted and not is_terminal(state):

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, LocalTasks, TaskContext, TaskExitedError, TaskHandle
 from stackd.agent.executor.lifecycle import kills_unhealthy
 from stackd.agent.tasks.listener_wait import ListenerWait
 from stackd.agent.tasks.next_action import Presence
@@ -40,6 +40,8 @@ class TaskHooks(NamedTuple):
     """Downloads the files from the stack's git repository that the task bind-mounts."""
     archive_log: Callable[[], Awaitable[None]] = do_nothing
     """Keeps the task's log before the task is removed."""
+    local_tasks: Callable[[], LocalTasks] = LocalTasks
+    """Describes the node's other tasks."""
 
 
 class TaskOperations:
@@ -88,6 +90,8 @@ class TaskOperations:
     async def prepare(self) -> None:
         if self._task.status.state < TaskState.PREPARING:
             self._task.transition(TaskState.PREPARING, "preparing")
+        if self._task.assignment.checks_host and self._task.spec.ports:
+            await self._controller.check_ports(self._hooks.local_tasks())
         await self._hooks.check_volumes()
         await self._hooks.fetch_files()
         handle = await self._controller.prepare()

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from stackd.agent.executor.base import TaskHandle
+from stackd.agent.executor.base import NeverRanError, TaskHandle
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, TaskFault
@@ -109,6 +109,7 @@ class TaskProgress:
         """Mark the task as rejected or failed after a permanent error."""
         status = self._next_status(fault_state(self.status.state), self.status.message, self.status.exit_code, None)
         error = f"{fault.message} ({fault.hint})" if fault.hint else fault.message
+        status = msgspec.structs.replace(status, never_ran=isinstance(fault, NeverRanError))
         self._advance(msgspec.structs.replace(status, error=error, has_broken_credentials=fault.subject == NODE_CREDENTIALS))
 
     def _advance(self, status: TaskStatus) -> None:

@@ -103,6 +103,11 @@ class TaskRunner:
         return has_process(self.status.state)
 
     @property
+    def is_stopping(self) -> bool:
+        """Return True if the task's program still runs, and is meant to end."""
+        return self.is_started and (self._orders.is_host_stopping or self.assignment.desired > TaskState.COMPLETE)
+
+    @property
     def is_removed(self) -> bool:
         """Return True if the task's container or directory is gone from the host."""
         return self._operations.presence is Presence.REMOVED
@@ -198,6 +203,8 @@ class TaskRunner:
     async def _perform(self, action: Operation | Wait) -> None:
         """Run one action of the task, retrying transient errors until it finishes or the desired state calls for another."""
         self._running = action
+        if action in (Operation.STOP, Operation.STOP_FOR_HOST):
+            self._orders.has_begun_stop = True
         try:
             async with asyncio.timeout(None) as self._scope:
                 await self._retry(action)

@@ -15,7 +15,7 @@ from functools import partial
 
 import msgspec
 
-from stackd.agent.executor.base import Controller, Executor, TaskContext
+from stackd.agent.executor.base import Controller, Executor, LocalTasks, TaskContext
 from stackd.agent.executor.network.dynamic_ports import IsFree, Listener, choose_ports, is_port_free
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
@@ -25,6 +25,7 @@ from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
+from stackd.agent.tasks.stop_order import StopOrder
 from stackd.agent.tasks.task_data import check_data, data_names, find_data, may_get_volume
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.api.agent.messages import Assignment, Assignments, FileContent
@@ -86,6 +87,7 @@ class TaskSet:
         self._by_slot: dict[int, dict[TaskId, TaskRunner]] = {}
         """The same runners by slot number, across all services."""
         self._shared_networks = SharedNetworks(self._runners)
+        self._stop_order = StopOrder(self._runners)
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
         self._networks: dict[str, NetworkSpec] = {}
@@ -372,6 +374,7 @@ class TaskSet:
             has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
             is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
             is_slot_taken=partial(self._is_slot_taken, stored.assignment),
+            has_stopping_dependents=partial(self._stop_order.has_stopping_dependents, stored.assignment),
         )
 
         async def archive_log() -> None:
@@ -383,6 +386,7 @@ class TaskSet:
             find_data=partial(find_data, progress, controller, self._executor.volumes),
             fetch_files=partial(self._files.fetch, stored.spec, self._executor.volumes),
             archive_log=archive_log,
+            local_tasks=partial(self._other_tasks, stored.assignment.id),
         )
         return TaskRunner(progress, controller, context, node, hooks)
 
@@ -398,6 +402,15 @@ class TaskSet:
         self._idle.clear()
         self._group.create_task(self._run(runner, stored.assignment.slot), name=f"task {stored.assignment.id}")
         return runner
+
+    def _other_tasks(self, task_id: TaskId) -> LocalTasks:
+        """Describe the other tasks that are starting or running."""
+        others = [runner for runner in self._runners.values() if runner.assignment.id != task_id]
+        holders = [runner for runner in others if runner.is_started]
+        return LocalTasks(
+            ports=frozenset(listener for runner in holders for listener in runner.listeners),
+            pids=frozenset(runner.status.pid for runner in holders if runner.status.pid),
+        )
 
     def _is_slot_busy(self, assignment: Assignment) -> bool:
         """Return True if another task of the same slot is still stopping on this node.
@@ -426,6 +439,7 @@ class TaskSet:
         self._report(status)
         if is_terminal(status.state):
             self._wake_slot(self._runners[status.id].assignment)
+            self._stop_order.wake_databases()
 
     def _wake_slot(self, ended: Assignment) -> None:
         """Make the tasks that may be waiting for a task to end check whether they can start now."""

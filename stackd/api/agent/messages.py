@@ -57,6 +57,9 @@ class Assignment(Record):
     - `is_untried`: its image hasn't worked for the service yet. One that has may be labeled with the wrong platform.
     - `confirm_after_ns`: report again when the task has been ready for this long (`TaskStatus.unconfirmed_ns`).
     - `finish_time_ns`: how long it may finish its requests when it stops. That ends at once if this becomes 0.
+    - `checks_host`: a running task is to stop for this one, so reject it if the host's ports or devices rule out its start.
+    - `checks_program`: do the same if its program or user is missing. Only an unproven version needs that.
+    - `stops_before`: the full names of the services whose tasks wait for this one if both are stopping.
     """
 
     id: TaskId
@@ -88,6 +91,9 @@ class Assignment(Record):
     confirm_after_ns: Duration = Duration(0)
     finish_time_ns: Duration = Duration(0)
     early_check_ports: tuple[int, ...] = ()
+    checks_host: bool = False
+    checks_program: bool = False
+    stops_before: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:

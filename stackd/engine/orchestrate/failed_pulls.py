@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND, Duration, Instant, after
+from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.old_version import old_task_to_restart
 from stackd.engine.slots.restart_attempts import attempts_after, delay_after, failure_count, short_runs_after
 from stackd.engine.slots.slot_set import SlotSet
@@ -10,7 +11,7 @@ from stackd.engine.slots.slots import Slot, accepts_tasks, is_unplaceable, node_
 from stackd.engine.state.ledger import is_schedulable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_data import is_pinned
-from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.task_state import SELF_TERMINATED
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 from stackd.spec.stack import RestartCondition
@@ -38,7 +39,7 @@ def pull_given_up_at(view: View, slot: Slot, task: Task) -> Instant:
 
 
 def restart_old_version(slots: SlotSet, slot: Slot) -> None:
-    """Return a replica to its proven version if that has ended, and the update's task turns out to have no image or node."""
+    """Return a replica to its proven version if that has ended, and the update's task has no image or node, or never ran."""
     draft, old = slots.draft, old_task_to_restart(slots.draft, slots.service, slot)
     if old is None or (version := earlier_version(slots.service, old)) is None:
         return
@@ -50,7 +51,7 @@ def restart_old_version(slots: SlotSet, slot: Slot) -> None:
         if due > draft.now or still_stopping(draft, slot) is not None:
             return
     reason, has_crashed = "the new version cannot be prepared", status.state in SELF_TERMINATED
-    end = slots.stop if draft.status_of(new.id).state is TaskState.REJECTED else slots.remove
+    end = slots.stop if was_refused(draft.status_of(new.id)) else slots.remove
     end(new, reason)
     again = own.create_task(
         slot.key,

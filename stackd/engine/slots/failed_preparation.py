@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.state.model import Service
-from stackd.engine.state.status import Rollout
+from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
+_IN_ORDER = (TaskState.READY, TaskState.SHUTDOWN)
+
 
 def has_failed_before_start(view: View, service: Service, rollout: Rollout) -> bool:
-    """Return True if some task of a failing update hasn't got as far as its start, and all that have are in order."""
+    """Return True if some task of a failing update hasn't got as far as its program, and all that have are in order."""
     tasks = (task for task in view.each_task_of_service(service.id) if task.rollout == rollout.generation)
     statuses = (view.status_of(task.id) for task in tasks if not is_ready(view, task))
-    states = {one.state for one in statuses if not one.is_interrupted} - {TaskState.READY, TaskState.SHUTDOWN}
-    return bool(states) and all(state < TaskState.READY or state is TaskState.REJECTED for state in states)
+    failing = [status for status in statuses if not status.is_interrupted and status.state not in _IN_ORDER]
+    return bool(failing) and all(status.state < TaskState.READY or was_refused(status) for status in failing)
+
+
+def was_refused(status: TaskStatus) -> bool:
+    """Return True if a task has ended because its node couldn't prepare it, or couldn't execute its program."""
+    return status.state is TaskState.REJECTED or status.never_ran

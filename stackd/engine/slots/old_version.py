@@ -1,13 +1,15 @@
-"""Finds the replicas that are down only because an update's task lacks its image or a node (design/063)."""
+"""Finds the replicas that are down only because an update's task lacks its image or a node, or can't start (design/063)."""
 
 from __future__ import annotations
 
+from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.readiness import is_proven
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import RolloutState
@@ -19,14 +21,17 @@ def old_task_to_restart(view: View, service: Service, slot: Slot) -> Task | None
     rollout = current_rollout(view, service)
     if rollout is None or len(slot.live) != 1 or (new := slot.live[0]).spec != service.spec:
         return None
-    old = next((one for one in reversed(slot.tasks) if one.spec != service.spec and one.desired is TaskState.SHUTDOWN), None)
+    old = _last_old_task(view, service, slot)
     is_paused = rollout.state is RolloutState.PAUSED
-    if old is None or not (_lacks_image(view, new, is_paused=is_paused) or _lacks_node_after_crash(view, old, new)):
+    is_refused = is_paused and was_refused(view.status_of(new.id))
+    if old is None or not (is_refused or _lacks_image(view, new) or _lacks_node_after_crash(view, old, new)):
         return None
     wanted = DesiredSpec(view, service)
     if has_started_newest(view, service, slot) or wanted.is_up_to_date(old):
         return None
-    if not is_proven(view, service, old) or not may_restart(view, old):
+    if not is_proven(view, service, old):
+        return None
+    if not may_restart(view, old) and not (is_refused and _was_stopped_by(view, old, rollout)):
         return None
     has_no_room = old.created_at > rollout.started_at and not view.status_of(old.id).prepared_at
     # An update replaces these without waiting for its task, so it would undo the restart at once.
@@ -34,9 +39,25 @@ def old_task_to_restart(view: View, service: Service, slot: Slot) -> Task | None
     return old if is_paused or (rollout.state is RolloutState.UPDATING and not is_replaced_at_once) else None
 
 
-def _lacks_image(view: View, new: Task, *, is_paused: bool) -> bool:
+def _last_old_task(view: View, service: Service, slot: Slot) -> Task | None:
+    """Return a replica's last stopped task of an earlier version. Releases that couldn't start have left nothing behind."""
+    for task in reversed(slot.tasks):
+        if task.spec == service.spec or task.desired is not TaskState.SHUTDOWN:
+            continue
+        if is_proven(view, service, task) or not was_refused(view.status_of(task.id)):
+            return task
+    return None
+
+
+def _was_stopped_by(view: View, old: Task, rollout: Rollout) -> bool:
+    """Return True if a task ran until the update stopped it. Its return is then no restart that its policy could forbid."""
+    status = view.status_of(old.id)
+    return status.state is TaskState.SHUTDOWN and bool(status.running_at) and status.at >= rollout.started_at
+
+
+def _lacks_image(view: View, new: Task) -> bool:
     status = view.status_of(new.id)
-    return (status.lacks_image and status.state < TaskState.READY) or (is_paused and status.state is TaskState.REJECTED)
+    return status.lacks_image and status.state < TaskState.READY
 
 
 def _lacks_node_after_crash(view: View, old: Task, new: Task) -> bool:

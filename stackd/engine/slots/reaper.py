@@ -106,8 +106,10 @@ def _trim_history(draft: Draft, service: Service, slots: Iterable[Slot]) -> None
             continue
         tasks = [task for task in slot.tasks if task.id in draft.tasks]
         surplus = len(tasks) - limit
+        starting = (task for task in slot.live if draft.status_of(task.id).state <= TaskState.STARTING)
+        kept = {slot.latest.id, *(task.replaces for task in starting)}  # they return if their successor can't start
         for task in tasks:
-            if surplus > 0 and task is not slot.latest and not is_live(task) and _may_delete(draft, task):
+            if surplus > 0 and task.id not in kept and not is_live(task) and _may_delete(draft, task):
                 _delete_task(draft, task)
                 surplus -= 1
 

@@ -140,6 +140,8 @@ class TaskStatus(Record, tag="task-status"):
     """The ports on which it was reachable at the end of its start, or None while `listeners` still shows them."""
     unenforced_limits: Annotated[tuple[str, ...], since(9)] = ()
     """The stack file keys of the limits that the task runs without, because its node's kernel can't enforce them."""
+    never_ran: Annotated[bool, since(9)] = False
+    """True if the task has FAILED at its start, and its node knows that the program was never executed."""
 
     @property
     def has_failed(self) -> bool:

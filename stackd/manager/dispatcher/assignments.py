@@ -21,8 +21,9 @@ from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.finishing import finish_time
-from stackd.engine.slots.readiness import confirmation_time
+from stackd.engine.slots.readiness import confirmation_time, is_proven
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.data_identity import (
     ExpectedCopy,
@@ -273,6 +274,7 @@ class NodeAssignments:
 
     def _assignment(self, task: Task) -> Assignment:
         service, row = self._view.services.get(task.service_id), self._view.specs.get(task.spec)
+        checks_host, checks_program = self._start_checks(service, task)
         return Assignment(
             id=task.id,
             service_id=task.service_id,
@@ -303,6 +305,9 @@ class NodeAssignments:
             is_untried=self._is_untried(service, task),
             awaited=self._awaited(service, task),
             confirm_after_ns=self._confirmation_time(service, task),
+            checks_host=checks_host,
+            checks_program=checks_program,
+            stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),
         )
 
     def _confirmation_time(self, service: Service | None, task: Task) -> Duration:
@@ -316,6 +321,15 @@ class NodeAssignments:
         if (sent := self._sent.get(task.id)) is not None and self._view.status_of(task.id).state >= TaskState.RUNNING:
             return sent.assignment.awaited
         return awaited_ports(self._view, service, task) if service is not None else None
+
+    def _start_checks(self, service: Service | None, task: Task) -> tuple[bool, bool]:
+        """Decide once whether a node checks its host, and the program, before the task's predecessor is stopped."""
+        if (sent := self._sent.get(task.id)) is not None:
+            return sent.assignment.checks_host, sent.assignment.checks_program
+        old = self._view.tasks.get(task.replaces)
+        if service is None or old is None or not is_live(old):
+            return False, False
+        return True, not is_proven(self._view, service, task)
 
     def _is_untried(self, service: Service | None, task: Task) -> bool:
         """Decide once whether a task's image is untried, so that the end of a release sends nothing."""

@@ -17,12 +17,14 @@ from functools import partial
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
+    LocalTasks,
     OnChecking,
     Startup,
     TaskContext,
     TaskExitedError,
     TaskHandle,
     UntilListening,
+    before_program,
 )
 from stackd.agent.executor.docker.confinement import confine_running
 from stackd.agent.executor.docker.container import TaskContainer
@@ -39,6 +41,7 @@ from stackd.agent.executor.docker.engine.exec import DockerExec
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.revival import keep_stopped
+from stackd.agent.executor.docker.start_checks import check_ports
 from stackd.agent.executor.docker.volume_options import mismatched_volumes
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
@@ -109,6 +112,9 @@ class DockerController:
             return AdoptedTask(self._handle_of(container), running=True)
         return AdoptedTask(container.handle, False, await self._judge(container.exit, self._host.watch.track(container.id)))
 
+    async def check_ports(self, others: LocalTasks) -> None:
+        await check_ports(self._host, self._context, others)
+
     async def prepare(self) -> TaskHandle:
         await self._wait_pending()
         handle, mounts = await self._creation.prepare(), self._context.spec.container.mounts
@@ -159,10 +165,12 @@ class DockerController:
         if not self._container.id:
             raise TaskFault("agent.docker.gone", "the container was removed before it could be started")
         if container is None or not self._host.container_networks.has_run(container):
-            container = await self._reserve_and_start(container)
+            with before_program():
+                container = await self._reserve_and_start(container)
         if container is None:
             return TaskHandle(container_id=self._container.id)
-        await self._host.container_networks.connect_and_release(self._context, container)
+        with before_program():
+            await self._host.container_networks.connect_and_release(self._context, container)
         is_early = False
         if container.health:
             if on_checking is not None and (check := resolve_health_check(container.check)) is not None:

@@ -30,6 +30,7 @@ from stackd.agent.executor.docker.image_platform import check_image_platform
 from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
+from stackd.agent.executor.docker.start_checks import check_devices, check_program
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.templates import expand_templates
 from stackd.base.errors import TaskFault
@@ -60,6 +61,8 @@ class ContainerCreation:
         files = self._host.files.write(context, node)
         if self._host.adoption.applies_to(context) and (adopted := await self._adopt_offered(context, files)):
             return adopted
+        if context.assignment.checks_host:
+            check_devices(self._host, context.spec.container)
         engine_network = self._host.ports.engine_network
         if engine_network is not None and engine_network.supports_start_gate:
             if connects := self._host.container_networks.uses_overlay(context):
@@ -83,6 +86,8 @@ class ContainerCreation:
             await self._create_with_image(context.spec.container, body)
             for network in joined[1:]:
                 await self._connect(network)
+        if context.assignment.checks_program:
+            await check_program(self._host, context.spec.container, self._container.id)
         return TaskHandle(container_id=self._container.id)
 
     async def _owner_network(self) -> tuple[NetworkEndpoint, ...]:

@@ -19,7 +19,7 @@ import time
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
-from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
+from stackd.agent.executor.monitor.launch import ExecFailed, Launcher, check_program
 from stackd.agent.executor.monitor.main_process import MainProcess
 from stackd.agent.executor.monitor.rootfs.devices import bind_console
 from stackd.util.import_guard import forbid_imports
@@ -95,6 +95,7 @@ class TaskInit:
         plan = self._plan
         groups = [os.open(path, os.O_WRONLY) for path in {*plan.limit_groups, *plan.device_groups, *plan.outer_groups}]
         if not plan.isolated:
+            check_program(plan)
             kernel.set_child_subreaper()
             return Launcher(plan, None, groups)
         forbid_imports()

@@ -9,6 +9,7 @@ import stat
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.files import write
+from stackd.agent.executor.monitor.program_check import find_program_problem, local_mode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,6 +38,21 @@ def raise_reported_failure(report: bytes) -> None:
     if report:
         code, _, text = report.decode(errors="replace").partition(" ")
         raise ExecFailed(text, int(code))
+
+
+def check_program(plan: MonitorPlan) -> None:
+    """Raise LookupError if the plan asks for the check, and its program can't be executed in this process's file system."""
+    if not plan.checks_program:
+        return
+    program = plan.argv[0]
+    search_path = dict(item.split("=", 1) for item in plan.env if "=" in item).get("PATH", "")
+    mounts = [mount.target for mount in plan.mounts]
+    if problem := find_program_problem(program, search_path, plan.working_dir, mounts, local_mode):
+        raise LookupError(f'exec: "{_shown_name(plan, program)}": {problem}')
+
+
+def _shown_name(plan: MonitorPlan, program: str) -> str:
+    return "(an encrypted variable)" if program in plan.secret_programs else program
 
 
 class Launcher:
@@ -178,8 +194,7 @@ class Launcher:
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR) or "/" in program:
                     found = error
-        if program in self._plan.secret_programs:
-            program = "(an encrypted variable)"
+        program = _shown_name(self._plan, program)
         if found is None:
             raise ExecFailed(f'exec: "{program}": executable file not found in $PATH', NOT_FOUND)
         code = NOT_FOUND if found.errno == errno.ENOENT else NOT_EXECUTABLE

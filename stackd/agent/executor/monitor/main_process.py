@@ -11,7 +11,7 @@ import os
 import socket
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.launch import NOT_EXECUTABLE, ExecFailed, Launcher, raise_reported_failure
+from stackd.agent.executor.monitor.launch import NOT_EXECUTABLE, ExecFailed, Launcher, check_program, raise_reported_failure
 from stackd.agent.executor.monitor.rootfs import build, users
 
 TYPE_CHECKING = False
@@ -64,6 +64,7 @@ def _run(plan: MonitorPlan, cgroups: list[int], channel: socket.socket) -> None:
     build.build(plan)
     user = users.resolve(plan.user, plan.rights.groups)
     os.makedirs(os.path.realpath(plan.working_dir), exist_ok=True)
+    check_program(plan)
     if plan.read_only:
         build.make_read_only(plan)
     channel.send(marshal.dumps((user.uid, user.gid, user.groups, user.home)))

@@ -150,6 +150,8 @@ class MonitorPlan:
     attached: bool = False
     secret_programs: tuple[str, ...] = ()
     """The names of programs that contain an encrypted variable. Errors are written to disk, so they must not quote them."""
+    checks_program: bool = False
+    """Refuse the task during its setup if its program is missing."""
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

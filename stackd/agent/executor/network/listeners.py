@@ -58,6 +58,37 @@ def describe_port_holder(protocol: str, port: int) -> str:
     return ""
 
 
+def has_foreign_listener(protocol: str, port: int, task_pids: Set[int]) -> bool:
+    """Return True if a socket listens on a host port, and belongs neither to a relay nor to the tasks with these first
+    processes. A task in the host's network may listen on ports that it doesn't publish.
+    """
+    sockets = {f"socket:[{inode}]" for table in (protocol, f"{protocol}6") for inode in _inodes(table, protocol, port)}
+    if not sockets:
+        return False
+    supervisors = {_parent(pid) for pid in task_pids} - {0, 1}  # they adopt the orphans of a task
+    for process in Path("/proc").glob("[0-9]*"):
+        if not _holds(process, sockets):
+            continue
+        if _script_and_directory(process)[0].endswith((_RELAY, _MONITOR)):
+            return False
+        if any(pid in task_pids or pid in supervisors for pid in _lineage(int(process.name))):
+            return False
+    return True
+
+
+def _lineage(pid: int) -> Iterator[int]:
+    """Yield a process and its ancestors."""
+    while pid:
+        yield pid
+        pid = _parent(pid)
+
+
+def _parent(pid: int) -> int:
+    """Return the parent of a process, or 0 if it has none or has exited."""
+    fields = _content(Path(f"/proc/{pid}/stat")).rpartition(")")[2].split()
+    return int(fields[1]) if fields else 0
+
+
 def has_clients(pid: int, ports: Set[int]) -> bool:
     """Return True if there are connections to these TCP ports in the network namespace of a process."""
     return bool(ports) and any(

@@ -19,12 +19,14 @@ import msgspec
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
+    LocalTasks,
     OnChecking,
     Startup,
     TaskContext,
     TaskExitedError,
     TaskHandle,
     UntilListening,
+    before_program,
     check_executor,
     with_container,
 )
@@ -37,6 +39,7 @@ from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
 from stackd.agent.executor.network.open_requests import finish_requests
+from stackd.agent.executor.network.port_checks import find_unusable_port
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
@@ -121,6 +124,10 @@ class ProcessController:
     def _handle(self, pid: int = 0) -> TaskHandle:
         return TaskHandle(pid=pid, unenforced_limits=self._host.unenforced_limits(self._context.spec.limits))
 
+    async def check_ports(self, others: LocalTasks) -> None:
+        if unusable := await asyncio.to_thread(find_unusable_port, self._context.spec.ports, others):
+            raise port_fault(*unusable)
+
     async def prepare(self) -> TaskHandle:
         if self._monitor() is not None and self._directory.record() is not None:
             return self._handle()
@@ -177,7 +184,8 @@ class ProcessController:
             raise TaskFault("agent.process.missing", "cannot start the task: its monitor process is no longer running")
         state, pid = await self._query_status(monitor) if self._directory.started() else ("ready", 0)
         if state != "running":
-            pid = await self._start_process(monitor)
+            with before_program():
+                pid = await self._start_process(monitor)
             await confine_older_task(self._host, self._context, pid)
         image = self._host.images.claimed(self._directory.path)
         handle = TaskHandle(pid=pid, image_port=image.settings.port if image else 0)

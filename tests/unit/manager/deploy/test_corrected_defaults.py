@@ -70,3 +70,18 @@ def test_a_correction_runs_no_job_again():
     (task,) = cluster.tasks()
     cluster.commit(**job, others="side: {image: side}")
     assert (cluster.keys(), cluster.tasks()) == (("disposable", None), [task])
+
+
+def test_an_awaited_service_without_restarts_becomes_a_job_only_when_its_stack_changes(monkeypatch):
+    awaits = "side: {image: side, depends_on: {web: {condition: service_completed_successfully}}}"
+    stack = {"keys": "restart: 'no'", "others": awaits}
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("stackd.spec.resolve.stack.mode_of_single_run", lambda *_: None)
+        cluster = Upgraded(**stack)
+    (task,) = cluster.tasks()
+    cluster.commit(**stack)
+    assert cluster.tasks() == [task]
+    cluster.commit(ENDING, **stack)
+    (run,) = cluster.tasks()
+    cluster.commit(ENDING, **stack)
+    assert (run.iteration, cluster.tasks(), cluster.images("shop_side")) == (1, [run], ["side"])

@@ -7,9 +7,12 @@ it.
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import io
 import json
 import re
+import tarfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -133,6 +136,8 @@ class LogStream:
         _close_stream(CancellableStream(self._pieces, self._response))
 
 
+_SMALL_FILE_BYTES = 1 << 20
+
 _NO_IMAGE = f"sha256:{'0' * 64}"
 
 
@@ -211,6 +216,25 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         response = self._get(self._url("/containers/{0}/logs", container_id), params=params, stream=True, timeout=None)
         self._raise_for_status(response)
         return LogStream(self._registered(response, _read_available(response.raw)), response)
+
+    def stat_path(self, container_id: str, path: str) -> Body | None:
+        """Return Docker's description of a file in a container, which need not run, or None if there is none."""
+        response = self.head(self._url("/containers/{0}/archive", container_id), params={"path": path}, timeout=self.timeout)
+        if response.status_code == 404:
+            return None
+        self._raise_for_status(response)
+        return dict(json.loads(base64.b64decode(response.headers["X-Docker-Container-Path-Stat"])))
+
+    def read_small_file(self, container_id: str, path: str) -> bytes | None:
+        """Return the content of a container's file, or None if it is missing, large or no regular file."""
+        found = self.stat_path(container_id, path)
+        if found is None or found["mode"] >> 9 or found["size"] > _SMALL_FILE_BYTES:
+            return None
+        response = self._get(self._url("/containers/{0}/archive", container_id), params={"path": path})
+        self._raise_for_status(response)
+        with tarfile.open(fileobj=io.BytesIO(response.content)) as archive:
+            file = archive.extractfile(archive.getmembers()[0])
+            return file.read() if file is not None else None
 
     def make_network(self, body: Body) -> None:
         """Create a network from a raw request body. docker-py's `create_network` supports fewer settings."""

@@ -143,6 +143,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         attached=container.attached,
         is_process_1=init is not None or container.init is False or (container.init is None and bool(allocation.layers)),
         init_path=init.target if init else "",
+        checks_program=context.assignment.checks_program,
     )
 
 
