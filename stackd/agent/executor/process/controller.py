@@ -47,7 +47,7 @@ from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_
 from stackd.agent.executor.process.freezer import freeze, thaw
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.logs import read_log
-from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone
+from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone, ended_within
 from stackd.agent.executor.process.older_tasks import confine_older_task
 from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
@@ -481,7 +481,7 @@ class ProcessController:
                 return
             if state is HealthStatus.UNHEALTHY and kills_unhealthy(self._context):
                 break
-            await _ended_within(monitor, tracker.next_delay_seconds)
+            await ended_within(monitor, tracker.next_delay_seconds)
             self._report_oom_kills(on_oom_kills)
         if monitor.running:
             await self.stop()
@@ -492,7 +492,7 @@ class ProcessController:
         if self._check is None:
             return
         tracker = HealthTracker(self._check, time.monotonic(), healthy=True)
-        while not await _ended_within(monitor, tracker.next_delay_seconds):
+        while not await ended_within(monitor, tracker.next_delay_seconds):
             if await self._probe(monitor, self._check, tracker) is HealthStatus.UNHEALTHY and kills_unhealthy(self._context):
                 await self.stop()
 
@@ -526,10 +526,10 @@ class ProcessController:
         targets = self._targets() | listening
         timeout_seconds = self._context.spec.drain_time_ns / SECOND
         deadline = time.monotonic() + timeout_seconds
-        if targets and await _ended_within(monitor, min(timeout_seconds, IN_FLIGHT_SECONDS)):
+        if targets and await ended_within(monitor, min(timeout_seconds, IN_FLIGHT_SECONDS)):
             return
         while pid and has_clients(pid, targets) and time.monotonic() < deadline:
-            if await _ended_within(monitor, DRAIN_POLL_SECONDS):
+            if await ended_within(monitor, DRAIN_POLL_SECONDS):
                 return
         if pid:
             await finish_requests(pid, targets, may_finish)
@@ -549,7 +549,7 @@ class ProcessController:
 
     async def _kill_monitor(self, monitor: MonitorClient) -> None:
         monitor.kill()
-        if not await _ended_within(monitor, KILL_SECONDS):
+        if not await ended_within(monitor, KILL_SECONDS):
             raise TaskFault(
                 "agent.process.stop", f"the task is still running {KILL_SECONDS:.0f} s after SIGKILL", retry=Retry.LATER
             )
@@ -596,12 +596,3 @@ class ProcessController:
             await monitor.ended()
             return "gone", 0
         return state, int(pid) if state == "running" else 0
-
-
-async def _ended_within(monitor: MonitorClient, seconds: float) -> bool:
-    try:
-        async with asyncio.timeout(seconds):
-            await monitor.ended()
-    except TimeoutError:
-        return False
-    return True

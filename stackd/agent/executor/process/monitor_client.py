@@ -142,3 +142,13 @@ async def _exchange(client: socket.socket, data: bytes) -> str:
     except (ConnectionResetError, BrokenPipeError):
         return ""
     return received.decode(errors="replace").rstrip("\n")
+
+
+async def ended_within(monitor: MonitorClient, seconds: float) -> bool:
+    """Return True if the monitor has ended, or does so in time."""
+    try:
+        async with asyncio.timeout(seconds):
+            await monitor.ended()
+    except TimeoutError:
+        return False
+    return True
