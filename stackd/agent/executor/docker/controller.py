@@ -18,6 +18,7 @@ from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
     LocalTasks,
+    NeverRanError,
     OnChecking,
     Startup,
     TaskContext,
@@ -169,8 +170,7 @@ class DockerController:
                 container = await self._reserve_and_start(container)
         if container is None:
             return TaskHandle(container_id=self._container.id)
-        with before_program():
-            await self._host.container_networks.connect_and_release(self._context, container)
+        await self._run_program(container)
         is_early = False
         if container.health:
             if on_checking is not None and (check := resolve_health_check(container.check)) is not None:
@@ -183,6 +183,15 @@ class DockerController:
             await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
         await self._open(container)
         return replace(self._handle_of(container), is_early=is_early)
+
+    async def _run_program(self, container: ContainerInfo) -> None:
+        """Let a container pass its start gate. If it never will, free its ports for the task that takes its place."""
+        try:
+            with before_program():
+                await self._host.container_networks.connect_and_release(self._context, container)
+        except NeverRanError:
+            await self._host.ports.release(self._context.id)
+            raise
 
     def _handle_of(self, container: ContainerInfo) -> TaskHandle:
         return replace(container.handle, unenforced_limits=dropped_limits(self._context.spec, container))

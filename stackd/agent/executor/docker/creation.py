@@ -62,7 +62,7 @@ class ContainerCreation:
         if self._host.adoption.applies_to(context) and (adopted := await self._adopt_offered(context, files)):
             return adopted
         if context.assignment.checks_host:
-            check_devices(self._host, context.spec.container)
+            await check_devices(self._host, context.spec.container)
         engine_network = self._host.ports.engine_network
         if engine_network is not None and engine_network.supports_start_gate:
             if connects := self._host.container_networks.uses_overlay(context):

@@ -10,6 +10,7 @@ import errno
 import os
 import stat
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -47,14 +48,18 @@ async def check_ports(host: DockerHost, context: TaskContext, others: LocalTasks
     raise TaskFault("agent.docker.port", f"cannot use port {port.published}/{port.protocol} on {port.host_ip}: {reason}")
 
 
-def check_devices(host: DockerHost, spec: ContainerSpec) -> None:
-    """Raise TaskFault if the host lacks a device. Docker ignores that for a privileged container."""
-    is_same_host = host.ports.engine_network is not None and not os.path.exists("/.dockerenv")
-    if not is_same_host or spec.privileged:
-        return
+async def check_devices(host: DockerHost, spec: ContainerSpec) -> None:
+    """Raise TaskFault if Docker's host lacks a device. Docker ignores that for a privileged container."""
     for device in spec.devices:
-        if device.source.startswith("/") and not os.path.exists(device.source):
+        if spec.privileged or not device.source.startswith("/"):
+            continue
+        if await asyncio.wrap_future(host.engine.submit(Lane.CREATE, partial(_lacks_path, device.source))):
             raise TaskFault("agent.docker.start", f"cannot add the device {device.source}: this host has no such file")
+
+
+def _lacks_path(path: str, client: DockerApiClient) -> bool:
+    """Ask Docker, because stackd may run in a container and see other devices."""
+    return not client.can_mount(Path(path)) and client.can_mount(Path("/dev"))
 
 
 async def check_program(host: DockerHost, spec: ContainerSpec, container_id: str) -> None:
