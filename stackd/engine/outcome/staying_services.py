@@ -9,6 +9,7 @@ from collections.abc import Set
 
 from msgspec.structs import replace
 
+from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
 from stackd.engine.state.definitions import has_definition, has_program
 from stackd.engine.state.dirty import JOB_MODES
@@ -79,6 +80,8 @@ def _last_started(view: View, slot: Slot) -> Task | None:
 def _may_have_started(view: View, task: Task) -> bool:
     """Return True if a task's program has run, or if its node may start it before a revert arrives there."""
     status = view.status_of(task.id)
+    if was_refused(status):
+        return False
     if status.running_at or status.exit_code is not None:
         return True
     if is_terminal(status.state):

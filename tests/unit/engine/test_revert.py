@@ -9,8 +9,11 @@ import pytest
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
-from stackd.engine.state.model import Source
+from stackd.engine.state.model import Source, Task
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SourceKind
+from stackd.spec.stack import ContainerSpec, Mount, MountType
+from stackd.spec.stack.service import OnFailure
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after, deploy_with_migration
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.test_moved_sources import INFRA
@@ -139,3 +142,27 @@ def test_deployments_of_other_stacks_do_not_evict_the_revert_target(monkeypatch,
     cluster.deploy(("web", a_spec(BAD), settings(1)), label="bad", reverts=True, **origin)
     cluster.until(lambda: results(cluster)[-1] == ("good", "converged", "bad"))
     assert cluster.images() == ["v1"]
+
+
+@pytest.mark.parametrize(("never_ran", "image"), [(True, "v1"), (False, "v2")])
+def test_service_with_data_prevents_the_return_of_its_stack_only_if_its_program_may_have_run(never_ran, image) -> None:
+    cluster = ToyCluster(1)
+    returning = settings(on_failure=OnFailure.REVERT_UNLESS_DATA)
+
+    def deploy(version: str) -> None:
+        volume = Mount(type=MountType.VOLUME, source="data", target="/srv")
+        database = msgspec.structs.replace(a_spec(), container=ContainerSpec(image=version, mounts=(volume,)))
+        cluster.deploy(("db", database, returning), ("web", a_spec(version), returning))
+
+    deploy("v1")
+    cluster.settle()
+    deploy("v2")
+
+    def starting() -> list[Task]:
+        new = (task for task in cluster.live("shop_db") if task.spec == cluster.service("shop_db").spec)
+        return [task for task in new if task.desired is TaskState.RUNNING]
+
+    cluster.until(lambda: bool(starting()))
+    cluster.report(starting()[0], TaskState.FAILED, error="can't be started", never_ran=never_ran)
+    cluster.rounds(60)
+    assert cluster.images("shop_web") == cluster.images("shop_db") == [image]
