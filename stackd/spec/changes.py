@@ -16,6 +16,7 @@ import msgspec
 from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
+from stackd.spec.image_pin import NO_PIN, pin_of
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import ServiceSettings, TaskSpec
 
@@ -229,9 +230,9 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
     others = [change for change in found if change not in pins]
     if any(field == "container.image" for field, _, _ in others):
         return others
-    replaced = [change for change in pins if change[1] and change[2]] or pins
-    old_build = next((old_text for _, old_text, _ in replaced if old_text), "")
-    new_build = next((new_text for _, _, new_text in replaced if new_text), "")
+    old_pin = pin_of(before) if isinstance(before, TaskSpec) else NO_PIN
+    new_pin = pin_of(after) if isinstance(after, TaskSpec) else NO_PIN
+    old_build, new_build = old_pin.difference(new_pin) or ("", "recorded on other nodes")
     others.insert(found.index(pins[0]), ("container.image", old_build, new_build))
     return others
 

@@ -44,8 +44,9 @@ async def unbuilt_code_warnings(view: View, source: str, snapshot: SourceSnapsho
 def _spec_in(view: View, revision: Revision, change: ChangedCode) -> TaskSpec | None:
     for manifest in filter(None, map(view.manifests.get, revision.manifests)):
         for service in manifest.stack.services:
-            if (manifest.stack.name, service.name) == (change.stack, change.service) and service.spec in view.specs:
-                return view.specs[service.spec].spec
+            if (manifest.stack.name, service.name) == (change.stack, change.service):
+                row = view.specs.get(service.spec)
+                return row.spec if row is not None else None
     return None
 
 

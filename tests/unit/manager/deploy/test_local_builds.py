@@ -70,6 +70,9 @@ def test_rebuilt_image_is_reported_and_deployed_by_the_next_change(pull_policy: 
         assert recorded(manager) == {NODE: OLD}
         (planned,) = (await manager.plan(app(2, pull_policy))).services
         assert f"({OLD[:19]} -> {NEW[:19]})" in planned.moved_tag
+        assert [(change.before, change.after) for change in planned.changes if change.field == "container.image"] == [
+            (OLD, NEW)
+        ]
         await manager.apply(app(2, pull_policy))
         assert recorded(manager) == {NODE: NEW}
         assert kept_ids(retained_images(manager.view)) == {OLD, NEW}
