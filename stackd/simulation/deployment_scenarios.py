@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import PauseService, ReportNode, UpdateNode
-from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.admit.inputs import PauseService, RemoveStack, ReportNode, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
 from stackd.simulation.canaries import canary_waits_for_a_decision
@@ -139,7 +140,54 @@ async def last_node_is_drained(driver: ScenarioDriver) -> None:
     await driver.set_availability(task, Availability.ACTIVE)
 
 
+def _with_database(version: int, behaviour: str = "", order: UpdateOrder = UpdateOrder.STOP_FIRST) -> tuple[ServiceSpec, ...]:
+    """Return a worker, which is called `web`, and the database before which it stops."""
+    worker = a_service("web", f"img:v{version}", healthy="db", monitor_seconds=1.0)
+    worker = replace(worker, settings=replace(worker.settings, stops_before=("db",)))
+    return worker, a_service("db", f"db{version}:{behaviour or 'v1'}", order=order, monitor_seconds=1.0)
+
+
+async def worker_stops_before_its_database(driver: ScenarioDriver) -> None:
+    """Release a worker with its database in both orders, and then remove them. The worker stops first each time."""
+    await driver.deploy(*_with_database(1))
+    await _require_worker_first(driver, driver.start_deploy(*_with_database(2)))
+    await _require_worker_first(driver, driver.start_deploy(*_with_database(3, "pulls-in-10s", UpdateOrder.START_FIRST)))
+    await _require_worker_first(driver, driver.cluster.submit(RemoveStack(name="shop", principal=SYSTEM)))
+
+
+async def _require_worker_first(driver: ScenarioDriver, change: Awaitable[object]) -> None:
+    """Make a change that stops both services. Raises Violation if the worker outlives the database."""
+    (worker,) = driver.running
+    others = (task for task in driver.cluster.view.tasks.values() if task.service_id != worker.service_id)
+    (database,) = (task for task in others if _is_running(driver, task))
+    await change
+    await driver.until(lambda: not _is_running(driver, database), "the database has stopped")
+    if _is_running(driver, worker):
+        raise Violation("the database was stopped under its worker")
+    await driver.cluster.wait_converged()
+
+
+async def database_fails_after_its_worker_has_stopped(driver: ScenarioDriver) -> None:
+    """Release a database that crashes. The worker that has stopped for it must be allowed to start again."""
+
+    def is_suspended() -> bool:
+        return any(task.is_suspended and task.desired is TaskState.READY for task in driver.tasks)
+
+    await driver.deploy(*_with_database(1))
+    await driver.start_deploy(*_with_database(2, "exits-1-after-0s"))
+    await driver.until(is_suspended, "the worker is suspended")
+    await driver.until(lambda: not is_suspended(), "the worker may start again")
+    await driver.deploy(*_with_database(3))
+
+
+def _is_running(driver: ScenarioDriver, task: Task) -> bool:
+    container = driver.node_of(task).host.containers.get(task.id)
+    return container is not None and container.running
+
+
 DEPLOYMENT_SCENARIOS = (
+    worker_stops_before_its_database,
+    database_fails_after_its_worker_has_stopped,
     last_node_is_drained,
     registry_fails_for_a_while,
     daemon_hangs_during_release,
