@@ -129,6 +129,9 @@ def overtaking_release(view: View, stack: str, revision: Revision) -> Release | 
 
 def _is_undone(view: View, service: Service, revision: Revision) -> bool:
     rollback = current_rollback(view, service)
-    if rollback is None or service.next is not None or overtaking_release(view, service.stack, revision) is not None:
+    if rollback is None or service.next is not None:
+        return False
+    overtaking = overtaking_release(view, service.stack, revision)
+    if overtaking is not None and overtaking.created_at > rollback.started_at:
         return False
     return rollback.started_at >= revision.created_at and later_revision(view, service, revision) is None
