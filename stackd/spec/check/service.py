@@ -26,11 +26,12 @@ from stackd.spec.plain.table import unconfirmed_keys
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 
 
-def check_service(service: ServiceDocument, stack: StackDocument, problems: PathProblems) -> None:
+def check_service(service: ServiceDocument, problems: PathProblems, stack: StackDocument | None = None) -> None:
+    """Check the keys of one service. Only its `stack` shows whether others await it as a job."""
     checker = _Checker(service, problems)
     checker.check_image()
     checker.check_mode()
-    if mode_of_single_run(service, stack) is None:
+    if stack is None or mode_of_single_run(service, stack) is None:
         checker.check_restart()
     checker.check_update()
     checker.check_max_replicas_per_node()
