@@ -16,13 +16,15 @@ import tarfile
 from collections.abc import Container, Iterator
 from itertools import accumulate
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.records import Record, decoder, encode
-from stackd.content.store import ContentStore
+
+if TYPE_CHECKING:  # commands import this module on Windows too, which lacks the store's file locks
+    from stackd.content.store import ContentStore
 
 LAYER_PREFIX = b"stackd image layer\n"
 _LAYOUT_PREFIX = b"stackd image layout\n"
