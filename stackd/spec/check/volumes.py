@@ -27,8 +27,13 @@ def check_volumes(document: StackDocument, problems: PathProblems) -> None:
 
 
 def _check_shared(service: ServiceDocument, problems: PathProblems) -> None:
-    """Refuse to let two versions of a well-known database server write to its data directory."""
+    """Refuse the entries of `volumes.shared` that are no absolute paths, or the data directory of a well-known database."""
     listed = shared_paths(service.extension)
+    for path in listed:
+        if not path.startswith("/") and not problems.form_is_wrong:
+            message = f'{service.path}: `volumes.shared` lists "{path}", which is not an absolute path'
+            hint = "name the mount by its path in the container, such as /app/media"
+            problems.error("spec.volume.shared", message, f"{service.path}.x-stackd", hint)
     for mount in service.volumes:
         target = posixpath.normpath(mount.value.target)
         if target in listed and not mount.value.read_only and is_database_directory(outline_container(service), target):

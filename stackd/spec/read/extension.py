@@ -76,15 +76,7 @@ def _shared(value: Value) -> bool | tuple[str, ...]:
     """Read `volumes.shared`: a boolean, or a list of paths in the container."""
     if not value.is_list():
         return value.boolean()
-    paths = []
-    for item in value.distinct_items():
-        path = item.text()
-        if path.startswith("/"):
-            paths.append(posixpath.normpath(path))
-        elif item.is_text():
-            message = f'{item.path}: "{path}" is not an absolute path'
-            item.error("spec.volume.shared", message, "name the mount by its path in the container, such as /app/media")
-    return tuple(paths)
+    return tuple(posixpath.normpath(item.text()) for item in value.distinct_items())
 
 
 def _unless_silent(value: Value) -> tuple[str, ...]:
