@@ -66,7 +66,7 @@ class CaseFiles(DictFiles):
         try:
             return super().read(inside)
         except StackdError as error:
-            if error.code != "spec.file.missing" or inside == VARIABLES_FILE:
+            if error.code != "spec.file.missing" or inside.removesuffix(".enc") == VARIABLES_FILE:
                 raise
             return OTHER_FILE
 
