@@ -31,6 +31,9 @@ _REQUEST_TIMEOUT_SECONDS = 1.0
 
 _POLL_TIMEOUT_SECONDS = 10.0
 
+_FIRST_CONTAINER_SECONDS = 10.0
+"""Time to wait for the first container. None comes if the daemon was killed after starting the keeper, or if it has exited."""
+
 
 def main(control: socket.socket) -> None:
     """Run the helper process that keeps containers' DNS sockets open, until no containers remain."""
@@ -51,12 +54,12 @@ class DnsKeeper:
         self._epoll = select.epoll()
         self._handlers: dict[int, Callable[[], None]] = {}
         self._containers: dict[str, _ContainerSockets] = {}
-        self._is_new = True
+        self._awaits_first_until = time.monotonic() + _FIRST_CONTAINER_SECONDS
         self._watch(control.fileno(), self._handle_control_request)
 
     @property
     def is_needed(self) -> bool:
-        return self._is_new or bool(self._containers)
+        return bool(self._containers) or time.monotonic() < self._awaits_first_until
 
     def run_once(self, seconds: float) -> None:
         """Wait up to `seconds` for readable file descriptors and run their handlers."""
@@ -89,7 +92,7 @@ class DnsKeeper:
         self._remove_container(directory)
         self._containers[directory] = _ContainerSockets(directory, listener, process, self._watch, self._unwatch)
         self._watch(process, partial(self._remove_container, directory))
-        self._is_new = False
+        self._awaits_first_until = 0.0
 
     def _remove_container(self, directory: str) -> None:
         if container := self._containers.pop(directory, None):
