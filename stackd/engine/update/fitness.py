@@ -6,11 +6,12 @@ import enum
 from collections.abc import Iterable
 
 from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, is_stable, stable_at
-from stackd.engine.slots.rollout_state import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.spec.stack import UpdateOrder
 
 
 class Fitness(enum.IntEnum):
@@ -18,7 +19,7 @@ class Fitness(enum.IntEnum):
     BROKEN = enum.auto()
     """Not running, and there is no reason to expect that it will."""
     DOUBTFUL = enum.auto()
-    """Starting without an earlier failure, unhealthy, or not stable yet after a failure or with an unproven version."""
+    """Starting and expected to serve, unhealthy, or not stable yet after a failure or with an unproven version."""
     SERVING = enum.auto()
 
 
@@ -37,13 +38,19 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
     has_failed = bool(consecutive_failures(draft, slot, task))
     is_trusted = is_proven(draft, service, task) and not has_failed
     if not is_ready(draft, task):
-        is_first_attempt = state is TaskState.STARTING and not has_failed
+        is_first_attempt = state is TaskState.STARTING and not has_failed and _stops_first(slots, task)
         may_serve = is_trusted or is_first_attempt or state is TaskState.RUNNING or _is_kept_back(slots, task)
         return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN
     if is_trusted or is_stable(draft, service, slot, task):
         return Fitness.SERVING
     draft.wake(stable_at(draft, service, slot, task), service.id)
     return Fitness.DOUBTFUL
+
+
+def _stops_first(slots: SlotSet, task: Task) -> bool:
+    """Return True if a task is replaced stop-first. Otherwise it would run beside its successor, and might hold its lock."""
+    config = update_config_of(slots.service, active_rollout(slots.draft, slots.service))
+    return (task.order or config.order) is UpdateOrder.STOP_FIRST
 
 
 def _is_kept_back(slots: SlotSet, task: Task) -> bool:
