@@ -68,6 +68,7 @@ SCENARIOS = {
     "usual.volume partition +good": "a release takes effect when the node with its data is back",
     "usual.defaults.volume good 2+unpullable": "a task that is still starting isn't stopped for an image that can't be pulled",
     "usual.defaults kill-task kill-task": "a service is healthy again once it has outlived its two crashes",
+    "web.compose.no-check outage lose-node return-node": "a task that ended with its node is no part of a crash loop",
     "usual empty stop rollback": "a rollback to the same files rejects nothing",
     "rolling-back crash git-revert": "a stack that runs what git says is healthy, also after a rollback",
     "rolling-back good stack-rollback readme": "a README commit doesn't succeed while a rollback holds its stack",

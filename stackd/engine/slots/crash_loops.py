@@ -59,6 +59,8 @@ def _loop_end(view: View, slot: Slot, task: Task) -> Instant:
         if is_history_cut and task.short_runs >= CRASHES_IN_A_LOOP:
             return after(ready_at(view, task), SHORT_RUN)
         return Instant(0)
+    if any(view.status_of(earlier.id).at > ready_at(view, task) for earlier in crashed):
+        return Instant(0)  # it was replaced because its node was lost, and that node has now reported its end
     longest = max(_run_time(view, earlier) for earlier in crashed)
     if longest >= LONG_RUN:
         return Instant(0)
