@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stackd.api.control.revisions import RemainsView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
-from stackd.base.errors import Unavailable
+from stackd.base.errors import StackdError
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
@@ -43,8 +43,8 @@ def final_error(daemon: Daemon, error: RolloutError, deployment: OwnRevision | N
         return error
     try:
         records = _find_records(daemon, deployment)
-    except Unavailable:
-        return error  # the failure is known, and matters more than the lost connection
+    except StackdError:
+        return error  # the failure is known, and matters more than a history that can't be read
     if records is None:
         return error
     if records.revert is None and (deployment.reverts or records.failed.may_revert):
