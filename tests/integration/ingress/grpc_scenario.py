@@ -31,13 +31,24 @@ def answer(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator
             context.abort(grpc.StatusCode.NOT_FOUND, "no such order")
         if request == b"crash":
             os._exit(1)
-        yield request
         if request == b"watch":
-            ended = threading.Event()
-            if not context.add_callback(ended.set) or ended.wait(TIMEOUT_SECONDS):
-                print("cancelled", flush=True)
-            else:
-                print("still running", flush=True)
+            yield from watch(context)
+        else:
+            yield request
+
+
+def watch(context: grpc.ServicerContext) -> Iterator[bytes]:
+    """Send one message, and print whether the call is then cancelled. gRPC may not resume this generator after that."""
+    ended = threading.Event()
+    context.add_callback(ended.set)
+
+    def report() -> None:
+        print("cancelled" if ended.wait(TIMEOUT_SECONDS) else "still running", flush=True)
+
+    reporter = threading.Thread(target=report)
+    reporter.start()
+    yield b"watch"
+    reporter.join()
 
 
 def run_task() -> None:
