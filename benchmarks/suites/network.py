@@ -31,9 +31,9 @@ from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.kernel.namespaces import inside
-from stackd.net.overlay import reconciler
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
 from stackd.net.overlay.task_rules import Ruleset, TaskRules
@@ -77,7 +77,7 @@ def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float
         name = f"sdbench{number}"
         plugs = veths_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
         gate = IsolationFilter(str(LOCAL_SUBNET[number + 2]), LOCAL_SUBNET)
-        member = reconciler.OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
+        member = OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
         began = time.perf_counter()
         networks.attach(member, file)
         took.append(time.perf_counter() - began)

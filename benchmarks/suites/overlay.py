@@ -30,7 +30,7 @@ from stackd.api.control.service import SCALE, ScaleRequest
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
-from stackd.net.overlay import reconciler
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
@@ -178,7 +178,7 @@ def measure_remote() -> None:
         networks = OverlayReconciler(Path(directory))
         networks.open([])
         plugs = veths_of("sdbench", [Attachment(network=FRONT, v4=f"{address(0)}/16")])
-        networks.attach(reconciler.OverlayMember(TaskId("t0"), "sdbench", plugs, "", lambda: True), file)
+        networks.attach(OverlayMember(TaskId("t0"), "sdbench", plugs, "", lambda: True), file)
         try:
             began = time.perf_counter()
             network = DesiredNetwork(id=FRONT, name="front", services=(web,), vni=(1 << 24) - 2)

@@ -1,6 +1,7 @@
 """Overlay networks on this node. Each has a bridge in its own network namespace, and an interface in each attached task.
 
 reconciler              holds the desired state and keeps the kernel in sync with it
+member                  a local task's network settings
 plan                    computes the operations from the observed to the desired interfaces
 apply                   runs those operations and reads the kernel's state
 endpoint                operations on the interfaces inside a task's network namespace
@@ -12,6 +13,7 @@ load_balancer_netlink   the fast path for backend changes
 isolation               the filter between tasks on the node-local bridge
 tunnel, peers           VXLAN parameters and forwarding entries for remote tasks
 path_mtu                path MTU discovery between nodes
-wireguard               encryption between nodes
+encryption              the desired state of the encryption between nodes
+wireguard               the WireGuard device and its keys
 state_file              the last desired state, on disk
 """

@@ -16,7 +16,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
@@ -26,7 +26,6 @@ from stackd.net.desired_state import (
     NetworkMember,
     NetworkObservation,
     NodeNetworks,
-    WireGuardPeer,
     merge_update,
 )
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
@@ -35,10 +34,11 @@ from stackd.net.kernel.programs import find_program
 from stackd.net.overlay import isolation
 from stackd.net.overlay.apply import OverlayKernel, remove_orphans
 from stackd.net.overlay.balancer import LoadBalancer
+from stackd.net.overlay.encryption import NodeEncryption
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, OverlayEndpoint
 from stackd.net.overlay.host_filter import HostFilter
-from stackd.net.overlay.isolation import IsolationFilter
-from stackd.net.overlay.local_status import EffectiveNetworks, LocalTaskStatus
+from stackd.net.overlay.local_status import EffectiveNetworks
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.peers import VxlanPeers
 from stackd.net.overlay.plan import (
     AddTunnel,
@@ -54,7 +54,6 @@ from stackd.net.overlay.plan import (
     plan,
 )
 from stackd.net.overlay.state_file import NetworkStateFile
-from stackd.net.overlay.wireguard import WireGuard
 from stackd.util.reconciler import ReconcilerThread
 
 log = logging.getLogger(__name__)
@@ -68,34 +67,6 @@ CHECK_PAUSE_RATIO = 100
 """
 
 _AllowedPeers = Mapping[TaskId, tuple[str, ...]]
-
-
-@dataclass(frozen=True, slots=True)
-class OverlayMember:
-    """The network settings of a task on this node, as needed to connect it to overlay networks.
-
-    - `name`: the name of its veths on the networks' bridges.
-    - `veths`: its interfaces. A task started by an earlier version of stackd has none.
-    - `address`: its address on the node-local bridge.
-    - `is_alive`: returns True while its network namespace exists.
-    - `isolation`: its firewall settings against other tasks on the node-local bridge, or None if it needs none.
-    - `hostname`: its host name, or "" if managers know it.
-    - `uses_vips`: it connects to the virtual IPs of services.
-    """
-
-    id: TaskId
-    name: str
-    veths: tuple[Veth, ...]
-    address: str
-    is_alive: Callable[[], bool]
-    serves: bool = False
-    isolation: IsolationFilter | None = None
-    hostname: str = ""
-    uses_vips: bool = True
-
-    @property
-    def status(self) -> LocalTaskStatus:
-        return LocalTaskStatus(self.serves, frozenset(veth.network for veth in self.veths), self.address, self.hostname)
 
 
 class OverlayReconciler:
@@ -118,10 +89,8 @@ class OverlayReconciler:
         """Number of times that a change made by another program to this node's networks has been undone."""
         self._kernel = OverlayKernel(owner)
         self._vxlan = VxlanPeers(self._kernel)
-        self._encryption = WireGuard(owner)
-        self._filter = HostFilter(self._kernel.directory, self._encryption.device)
-        self._peers: tuple[WireGuardPeer, ...] | None = None
-        self._key_round = 0
+        self._encryption = NodeEncryption(owner)
+        self._filter = HostFilter(self._kernel.directory, self._encryption.wireguard.device)
         self._file = NetworkStateFile(owner)
         self._on_change = on_change
         self._repair_others = repair_others
@@ -143,7 +112,7 @@ class OverlayReconciler:
         """Return the strings that this node adds to its reported feature list to tell managers its WireGuard public keys. There
         are none if it can't encrypt.
         """
-        return self._encryption.features
+        return self._encryption.wireguard.features
 
     @property
     def has_tunnels(self) -> bool:
@@ -158,7 +127,7 @@ class OverlayReconciler:
         """
         with self._lock:
             self._kernel.check_support()
-            if self._kernel.has_tunnels and (reason := self._encryption.open()):
+            if self._kernel.has_tunnels and (reason := self._encryption.wireguard.open()):
                 log.info("encrypted networks cannot reach other nodes from this node: reason=%s", reason)
             self.desired = self._file.read()
             self._vxlan.set_desired(self.desired)
@@ -182,7 +151,7 @@ class OverlayReconciler:
         """Return True if VXLAN is not in use yet, or if WireGuard is installed but not in use, so that another attempt to
         enable them may succeed.
         """
-        return not self._kernel.has_tunnels or (not self._encryption.key and find_program("wg") is not None)
+        return not self._kernel.has_tunnels or (not self._encryption.wireguard.key and find_program("wg") is not None)
 
     def retry_tunnels(self) -> None:
         """Start using VXLAN and WireGuard if they have become available on the host since the last attempt."""
@@ -190,7 +159,7 @@ class OverlayReconciler:
             if not self._kernel.has_tunnels:
                 self._kernel.check_support()
             if self._kernel.has_tunnels:
-                self._encryption.open()
+                self._encryption.wireguard.open()
 
     def close(self) -> None:
         """Stop the reconciler and leave the kernel state unchanged."""
@@ -331,7 +300,7 @@ class OverlayReconciler:
                 if veth.network not in used:
                     self._try_apply(RemoveNetwork(veth.network))
             self._vxlan.sync(used)
-            if self._peers:
+            if self._encryption.peers:
                 self._sync_wireguard()
 
     def release(self, task_id: TaskId) -> None:
@@ -437,8 +406,8 @@ class OverlayReconciler:
         is_check_due = began >= self._next_check_at
         try:
             with self._lock:
-                if began >= self._encryption.retry_at:
-                    self._retry_handshakes()
+                if began >= self._encryption.wireguard.retry_at:
+                    self._encryption.retry_handshakes()
                 if is_requested:
                     self._merge_updates()
                     self._vxlan.sync(self._used())
@@ -457,7 +426,9 @@ class OverlayReconciler:
         handshake retry or batch of rule changes.
         """
         self._file.save(self.desired)
-        return max(0.0, min(self._next_check_at, self._encryption.retry_at, self._balancer.batch_due_at) - time.monotonic())
+        return max(
+            0.0, min(self._next_check_at, self._encryption.wireguard.retry_at, self._balancer.batch_due_at) - time.monotonic()
+        )
 
     def _check_drift(self, *, count_repairs: bool = True) -> None:
         """Compare the overlay networks in the kernel (interfaces, tunnels and nftables rules) with their desired state, and
@@ -476,7 +447,7 @@ class OverlayReconciler:
         for repair in (*self._filter.repair(), *self._vxlan.repair()):
             self._count_repair(repair)
         self._vxlan.sync(self._used())
-        if self._peers:
+        if self._encryption.peers:
             self._sync_wireguard()
         if self._vxlan.measure_mtu():
             self._update_mtu()
@@ -513,14 +484,13 @@ class OverlayReconciler:
     # Updates from managers
 
     def _merge_updates(self) -> None:
-        before, peers = self.desired, self._peers
+        before, peers = self.desired, self._encryption.peers
         for message in self._thread.drain():
             self.desired = merge_update(self.desired, message)
-            if message.peers is not None:
-                self._peers, self._key_round = message.peers, message.key_round
+            self._encryption.merge(message)
         self._sync_wireguard()
-        if self.desired != before or self._peers != peers:
-            self._vxlan.set_desired(self.desired, self._peers or ())
+        if self.desired != before or self._encryption.peers != peers:
+            self._vxlan.set_desired(self.desired, self._encryption.peers or ())
             self._filter.set_networks(self.desired)
             self._filter.load()
             if self._vxlan.measure_mtu():
@@ -547,19 +517,8 @@ class OverlayReconciler:
                     log.warning("failed to set the MTU of a task: task=%s error=%s", member.id, error)
 
     def _sync_wireguard(self) -> None:
-        """Configure the WireGuard peers while a local task is on an encrypted network, and remove them otherwise."""
-        if self._peers is not None and self._encryption.key:
-            is_needed = any(id in self.desired and self.desired[id].encrypted for id in self._used())
-            try:
-                self._encryption.sync(self._peers if is_needed else (), self._key_round)
-            except OSError as error:
-                log.warning("failed to configure WireGuard, encrypted networks cannot reach other nodes: error=%s", error)
-
-    def _retry_handshakes(self) -> None:
-        try:
-            self._encryption.retry_handshakes()
-        except OSError as error:
-            log.warning("failed to retry WireGuard handshakes after a key rotation: error=%s", error)
+        has_encrypted_network = any(id in self.desired and self.desired[id].encrypted for id in self._used())
+        self._encryption.sync(has_encrypted_network=has_encrypted_network)
 
     # The rules in the tasks' namespaces
 

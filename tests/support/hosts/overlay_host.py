@@ -15,7 +15,7 @@ from pathlib import Path
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, WireGuardPeer
-from stackd.net.overlay import reconciler
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
 from stackd.net.overlay.wireguard import tunnel_address
@@ -60,7 +60,7 @@ def run_overlay(directory: Path, number: int, task: int) -> None:
     networks.open([])
     print(task, *networks.key_features, flush=True)
     veths = veths_of(f"sdt{number}", [Attachment(network=FRONT, v4=f"10.9.0.{number}/24")])
-    member = reconciler.OverlayMember(TaskId(f"t{number}"), f"sdt{number}", veths, "", lambda: True)
+    member = OverlayMember(TaskId(f"t{number}"), f"sdt{number}", veths, "", lambda: True)
     for line in sys.stdin:
         hosts, key_round = json.loads(line)
         networks.submit(build_update(number, hosts, key_round))

@@ -12,8 +12,9 @@ from stackd.engine.state.values import Attachment
 from stackd.net import desired_state
 from stackd.net.desired_state import DesiredNetwork, NetworkService, NodeNetworks
 from stackd.net.overlay import apply
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of
-from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
+from stackd.net.overlay.reconciler import OverlayReconciler
 
 FRONT, BACK = NetworkId("front"), NetworkId("back")
 

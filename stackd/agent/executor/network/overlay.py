@@ -30,9 +30,10 @@ from stackd.net.kernel.nftables import NftFailed
 from stackd.net.overlay.apply import OverlayKernel
 from stackd.net.overlay.endpoint import OverlayEndpoint
 from stackd.net.overlay.isolation import IsolationFilter
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.peers import VxlanPeers
 from stackd.net.overlay.plan import Veth, describe_drift, plan, veths_of
-from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
+from stackd.net.overlay.reconciler import OverlayReconciler
 from stackd.net.overlay.state_file import NetworkStateFile
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,9 @@ from stackd.base.ids import TaskId
 from stackd.base.records import decoder, encode
 from stackd.engine.state.values import Attachment
 from stackd.net.kernel import namespaces
+from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import Veth, veths_of
-from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
+from stackd.net.overlay.reconciler import OverlayReconciler
 
 PROXIES_DIR = Path("/run/stackd/proxies")
 
