@@ -49,16 +49,16 @@ def _inputs_among(paths: Collection[str], tree: GitTree, folder: str, build: Bui
         dockerfile = tree.locate(context, build.dockerfile or "Dockerfile")
     except StackdError:
         return ()
-    patterns = _ignore_patterns(tree, (f"{dockerfile}.dockerignore", posixpath.join(context, ".dockerignore")))
+    patterns = ignore_patterns(tree, (f"{dockerfile}.dockerignore", posixpath.join(context, ".dockerignore")))
     prefix = f"{context}/" if context else ""
     inside = (path for path in paths if path.startswith(prefix))
-    inputs = {path for path in inside if not _is_ignored(path.removeprefix(prefix), patterns)}
+    inputs = {path for path in inside if not is_ignored(path.removeprefix(prefix), patterns)}
     if dockerfile in paths:
         inputs.add(dockerfile)
     return tuple(sorted(inputs))
 
 
-def _ignore_patterns(tree: GitTree, candidates: Sequence[str]) -> list[str]:
+def ignore_patterns(tree: GitTree, candidates: Sequence[str]) -> list[str]:
     """Return the patterns in the first of the `candidates` that the commit has."""
     for path in candidates:
         with suppress(StackdError):
@@ -67,7 +67,7 @@ def _ignore_patterns(tree: GitTree, candidates: Sequence[str]) -> list[str]:
     return []
 
 
-def _is_ignored(path: str, patterns: Sequence[str]) -> bool:
+def is_ignored(path: str, patterns: Sequence[str]) -> bool:
     """Apply the patterns of a `.dockerignore`. Each starts at the context's root, and the last one that matches decides."""
     for pattern in reversed(patterns):
         if matches(f"/{posixpath.normpath(pattern.removeprefix('!'))}", path):

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 
+LFS_POINTER = b"version https://git-lfs.github.com/spec/"
+
 _KINDS = (
     (
-        b"version https://git-lfs.github.com/spec/",
+        LFS_POINTER,
         "a Git LFS pointer",
         "in a local checkout, run `git lfs pull`",
     ),
