@@ -27,7 +27,9 @@ from stackd.engine.state.data_identity import (
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.log_retention import LogRetention
+from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE as CLUSTER_NETWORKS_FEATURE
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.node_features import OVERLAY_FEATURE as OVERLAY_FEATURE
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -299,14 +301,6 @@ class VolumesRemoved(Record, tag="volumes-removed"):
 
     names: tuple[str, ...]
 
-
-CLUSTER_NETWORKS_FEATURE = "cluster-networks"
-"""Feature flag by which a node tells managers that its agent accepts the desired state of cluster networks (`NodeNetworks`). It
-receives each network before any task attached to that network.
-"""
-
-OVERLAY_FEATURE = "networks-span-nodes"
-"""Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
 OVERLAY_ENCRYPTION_FEATURE = "network:encrypted"
 """Feature flag by which a node tells managers that it can encrypt overlay traffic. The node advertises its public key as a

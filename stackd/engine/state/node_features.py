@@ -11,6 +11,14 @@ the port that the node assigns to it (the `.Task.Port` template).
 ON_ONE_ADDRESS = "ports-on-one-address"
 """Feature flag of nodes with a default bind address for published ports. Other nodes must not forward traffic to them."""
 
+CLUSTER_NETWORKS_FEATURE = "cluster-networks"
+"""Feature flag by which a node tells managers that its agent accepts the desired state of cluster networks (`NodeNetworks`). It
+receives each network before any task attached to that network.
+"""
+
+OVERLAY_FEATURE = "networks-span-nodes"
+"""Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
+
 FETCHES_FILES = "side-files"
 """Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
 

@@ -17,11 +17,12 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.networks.endpoints import host_of, is_running
+from stackd.manager.networks.endpoints import is_running
 from stackd.manager.networks.probe_peers import blocked_paths
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import vip_backends

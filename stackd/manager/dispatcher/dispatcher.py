@@ -34,6 +34,7 @@ from stackd.engine.state.data_history import (
     data_history,
 )
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
+from stackd.engine.state.node_addresses import address_of
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
@@ -57,7 +58,7 @@ from stackd.manager.dispatcher.routing import ROUTING_FEATURES, NodeRouting, Rou
 from stackd.manager.dispatcher.session import AgentSession, HeartbeatFailure
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.draining import ConnectionDrainer
-from stackd.manager.networks.endpoints import address_of, is_down, is_running
+from stackd.manager.networks.endpoints import is_down, is_running
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.networks.routing_mesh import MeshPorts

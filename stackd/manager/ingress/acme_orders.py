@@ -21,6 +21,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import DAY, MINUTE, SECOND, Clock, Duration, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
+from stackd.engine.state.node_addresses import address_of
 from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
@@ -40,7 +41,6 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
 from stackd.manager.ingress.dns_records import edit_record
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT, sealing_label
-from stackd.manager.networks.endpoints import address_of
 from stackd.security.internal_ca import is_private_name
 
 log = logging.getLogger(__name__)

@@ -19,6 +19,7 @@ from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.host_certificates import covering_wildcard, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
@@ -47,7 +48,7 @@ from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
-from stackd.manager.networks.endpoints import host_of, is_down
+from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.spec.routing.router import Router, Unsupported

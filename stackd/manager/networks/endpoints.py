@@ -8,16 +8,15 @@ still reach the others.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
-from ipaddress import ip_address
 
 import msgspec
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import AttachedContainer, Service, Task
 from stackd.engine.state.network_keys import active_key, pending_key
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.slot_volumes import with_slot
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
@@ -241,34 +240,9 @@ class ClusterEndpoints:
         )
 
 
-def host_of(status: NodeStatus | None) -> str:
-    """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
-    if status is None or not {CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE} <= set(status.description.features):
-        return ""
-    return data_path_address_of(status)
-
-
-def data_path_address_of(status: NodeStatus) -> str:
-    """Return the IP address at which a node receives traffic for its tasks from other nodes, or "" if it has none."""
-    return _usable(status.description.data_path_address) or address_of(status)
-
-
 def is_down(status: NodeStatus | None) -> bool:
     """Return True if a node is down and must get no new connections. A briefly disconnected node is not down."""
     return status is not None and status.state is NodeState.DOWN
-
-
-def address_of(status: NodeStatus) -> str:
-    """Return the IP address at which other nodes reach a node, or "" if it has none."""
-    return _usable(status.address)
-
-
-def _usable(text: str) -> str:
-    try:
-        address = ip_address(text)
-    except ValueError:
-        return ""  # a standalone node, or a host known only by name
-    return "" if address.is_loopback or address.is_unspecified else str(address)
 
 
 def find_endpoint_owner(view: View, id: TaskId) -> Task | AttachedContainer | None:

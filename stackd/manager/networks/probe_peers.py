@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.manager.networks.endpoints import host_of
 from stackd.net.probes.paths import PATH_NAMES, PROBES_FEATURE, ProbePeers, choose_peers
 
 

@@ -12,12 +12,13 @@ from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
 from stackd.engine.state.model import Task
+from stackd.engine.state.node_addresses import data_path_address_of
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
-from stackd.manager.networks.endpoints import data_path_address_of, is_down
+from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.senders import VxlanSenders
 from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts

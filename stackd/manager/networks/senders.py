@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
+from stackd.engine.state.node_addresses import address_of, reported_addresses
 from stackd.engine.state.status import NodeStatus
-from stackd.manager.networks.endpoints import address_of
-from stackd.net.routing_mesh.members import reported_addresses
 
 
 class VxlanSenders:

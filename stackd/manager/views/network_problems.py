@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 from stackd.api.views import NETWORK_PROBLEM, ProblemView
 from stackd.engine.allocate.networks import hidden_routes
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.view import View
 from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_problem
 from stackd.manager.core.lookup import node_name
-from stackd.manager.networks.endpoints import host_of
 from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
 from stackd.manager.views.nodes import node_warnings
 from stackd.manager.views.problems import ACT, KNOW

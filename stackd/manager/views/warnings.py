@@ -15,9 +15,9 @@ from stackd.engine.admit.policy.host_policy import foreign_secrets
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import OVERLAY, Service
 from stackd.engine.state.network_keys import active_key
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.networks.endpoints import host_of
 from stackd.manager.views.host_access_warnings import host_access_warnings
 from stackd.manager.views.ignored_keys import ignored_key_warnings
 from stackd.manager.views.ingress import route_warnings

@@ -5,26 +5,15 @@ A node with several addresses may send from any of them, so each node reports al
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from contextlib import suppress
-from ipaddress import ip_address
+from collections.abc import Collection
 
+from stackd.engine.state.node_addresses import ADDRESSES, MAX_ADDRESSES
 from stackd.net.constants import WIREGUARD_DEVICE_PREFIX, vxlan_port
 from stackd.net.kernel.filter_table import NO_FILTER, Filter
 from stackd.net.kernel.forwarding import OWNER_ALIAS
 from stackd.net.kernel.netlink import Netlink
 
 TABLE = "inet stackd_members"
-
-ADDRESSES = "addresses="
-"""Prefix of the string in a node's reported feature list that carries its IP addresses, separated by commas. Other nodes accept
-VXLAN only from reported addresses.
-"""
-
-MAX_ADDRESSES = 64
-"""Maximum number of IP addresses that a node reports as possible sources of its VXLAN packets. Each interface's primary
-addresses are preferred, since the kernel lists them first.
-"""
 
 _LOCAL_DEVICES = (WIREGUARD_DEVICE_PREFIX, "docker")
 """Name prefixes of devices whose addresses aren't used between hosts."""
@@ -43,20 +32,6 @@ def address_feature() -> str:
             by_link.setdefault((index, address.version), []).append(str(address.ip))
     ranked = sorted((rank, key, address) for key, own in by_link.items() for rank, address in enumerate(own))
     return ADDRESSES + ",".join(sorted({address for _, _, address in ranked[:MAX_ADDRESSES]}))
-
-
-def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
-    """Parse the valid IP addresses from the `addresses=` string in a node's reported feature list. Return None if there is no
-    such string, as with older versions of stackd.
-    """
-    flag = next((one for one in features if one.startswith(ADDRESSES)), None)
-    if flag is None:
-        return None
-    found: set[str] = set()
-    for text in flag.removeprefix(ADDRESSES).split(",")[:MAX_ADDRESSES]:
-        with suppress(ValueError):
-            found.add(str(ip_address(ip_address(text).packed)))  # without an IPv6 zone, which may be any text
-    return frozenset(found)
 
 
 def build_filter(members: Collection[str]) -> Filter:

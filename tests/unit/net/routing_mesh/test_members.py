@@ -7,11 +7,11 @@ import msgspec
 from stackd.api.agent.messages import OVERLAY_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
+from stackd.engine.state.node_addresses import reported_addresses
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.senders import VxlanSenders
 from stackd.net.routing_mesh.desired_state import NO_MESH, merge_mesh_update
-from stackd.net.routing_mesh.members import reported_addresses
 
 
 def report(senders: VxlanSenders, number: int, *features: str) -> bool:

@@ -1,0 +1,70 @@
+"""The addresses of a node: the one at which others reach it, and those that its own interfaces have."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from ipaddress import ip_address
+
+from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.engine.state.status import NodeStatus
+
+ADDRESSES = "addresses="
+"""Prefix of the string in a node's reported feature list that carries its IP addresses, separated by commas. Other nodes accept
+VXLAN only from reported addresses.
+"""
+
+MAX_ADDRESSES = 64
+"""Maximum number of IP addresses that a node reports as possible sources of its VXLAN packets. Each interface's primary
+addresses are preferred, since the kernel lists them first.
+"""
+
+
+def host_of(status: NodeStatus | None) -> str:
+    """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
+    if status is None or not {CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE} <= set(status.description.features):
+        return ""
+    return data_path_address_of(status)
+
+
+def data_path_address_of(status: NodeStatus) -> str:
+    """Return the IP address at which a node receives traffic for its tasks from other nodes, or "" if it has none."""
+    return _usable(status.description.data_path_address) or address_of(status)
+
+
+def address_of(status: NodeStatus) -> str:
+    """Return the IP address at which other nodes reach a node, or "" if it has none."""
+    return _usable(status.address)
+
+
+def _usable(text: str) -> str:
+    try:
+        address = ip_address(text)
+    except ValueError:
+        return ""  # a standalone node, or a host known only by name
+    return "" if address.is_loopback or address.is_unspecified else str(address)
+
+
+def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
+    """Parse the valid IP addresses from the `addresses=` string in a node's reported feature list. Return None if there is no
+    such string, as with older versions of stackd.
+    """
+    flag = next((one for one in features if one.startswith(ADDRESSES)), None)
+    if flag is None:
+        return None
+    found: set[str] = set()
+    for text in flag.removeprefix(ADDRESSES).split(",")[:MAX_ADDRESSES]:
+        with suppress(ValueError):
+            found.add(str(ip_address(ip_address(text).packed)))  # without an IPv6 zone, which may be any text
+    return frozenset(found)
+
+
+def is_behind_nat(status: NodeStatus) -> bool:
+    """Return True if other nodes reach a node at an address that none of its interfaces has. Its router may forward ports, as a
+    cloud's does. An older node, which reports no addresses, isn't recognized.
+    """
+    own = reported_addresses(status.description.features)
+    address = data_path_address_of(status)
+    if not own or not address or len(own) >= MAX_ADDRESSES:
+        return False
+    return address not in own
