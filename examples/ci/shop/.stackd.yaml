@@ -1,5 +1,4 @@
-defaults: "1.2"
-on_failure: revert
+defaults: "1.3"
 commit_status: {} # on your own server, name the forge: {forge: forgejo}
 pull_requests: {plan: comment}
 environments:

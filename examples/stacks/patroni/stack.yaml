@@ -1,6 +1,6 @@
 # PostgreSQL with Patroni and etcd, with one member of each on each of three nodes.
 x-stackd:
-  defaults: "1.2"
+  defaults: "1.3"
 
 x-members: &members
   replicas: 3

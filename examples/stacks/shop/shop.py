@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psycopg2
 
-RELEASE = os.environ["RELEASE"]
+VERSION = os.environ["VERSION"]
 
 MIGRATIONS = {
     "1": "create table if not exists orders (id serial primary key, shipped boolean not null default false)",
@@ -34,7 +34,7 @@ def redis(command):
 
 
 def application(environ, start_response):
-    """Take an order on POST, and report the release and the orders on GET."""
+    """Take an order on POST, and report the version and the orders on GET."""
     if environ["PATH_INFO"] == "/up":
         body = "up"
     elif environ["REQUEST_METHOD"] == "POST":
@@ -43,7 +43,7 @@ def application(environ, start_response):
         body = f"order {order}"
     else:
         orders, shipped = query("select count(*), count(*) filter (where shipped) from orders")
-        body = f"release {RELEASE}: {orders} orders, {shipped} shipped"
+        body = f"version {VERSION}: {orders} orders, {shipped} shipped"
     start_response("200 OK", [("Content-Type", "text/plain")])
     return [f"{body}\n".encode()]
 
@@ -60,16 +60,16 @@ def work():
 
 
 def migrate():
-    """Apply the migrations up to that of this release."""
-    for release, statement in MIGRATIONS.items():
-        if int(release) <= int(RELEASE):
+    """Apply the migrations up to that of this version."""
+    for version, statement in MIGRATIONS.items():
+        if int(version) <= int(VERSION):
             query(statement)
 
 
 def report():
     """Print the number of orders that are waiting to be shipped."""
     (waiting,) = query("select count(*) from orders where not shipped")
-    print(f"release {RELEASE}: {waiting} orders are waiting")
+    print(f"version {VERSION}: {waiting} orders are waiting")
 
 
 if __name__ == "__main__":

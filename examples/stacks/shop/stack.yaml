@@ -1,11 +1,11 @@
 # A web application with a database: nginx in front of gunicorn, a migration before each release, a queue worker, and backups.
 x-stackd:
-  defaults: "1.2"  # safe values for the keys that this file omits; `stackd config` prints them
+  defaults: "1.3"  # safe values for the keys that this file omits; `stackd config` prints them
 
 x-app: &app
   image: shop:1
   environment:
-    RELEASE: "1"
+    VERSION: "1"
     PGHOST: db
     PGUSER: shop
     PGDATABASE: shop
@@ -31,7 +31,6 @@ services:
       start_period: 2m
     deploy:
       replicas: 2
-      update_config: {order: start-first}
 
   worker:
     <<: *app

@@ -33,7 +33,7 @@ EXAMPLE = Path(__file__).parents[3] / "examples" / "stacks" / "shop"
 PAGE = Page("operations/rebuild.md")
 SECONDS = 400.0
 NEED_DATABASE = {"shop_db", "shop_web", "shop_worker", "shop_proxy"}
-BACKED_UP = "release 1: 5 orders, 5 shipped"
+BACKED_UP = "version 1: 5 orders, 5 shipped"
 
 
 class Site:
@@ -167,10 +167,10 @@ def open_shop(site):
     site.run("secret", "keygen")
     site.run("secret", "encrypt", site.repository.path / "stacks/shop/password.txt")
     site.run(*site.arguments(PAGE["Prepare"]))
-    site.repository.commit({}, "release 1")
+    site.repository.commit({}, "version 1")
     site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
     site.run("sync", "--wait")
-    site.until_page("release 1: 0 orders, 0 shipped")
+    site.until_page("version 1: 0 orders, 0 shipped")
     assert [site.request("POST") for _ in range(5)][-1] == "order 5"
     site.until_page(BACKED_UP)
     site.commit_export()

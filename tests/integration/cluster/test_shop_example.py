@@ -71,12 +71,12 @@ class Shop:
 
     @contextmanager
     def losing_no_request(self) -> Iterator[Counter[str]]:
-        """Send requests for the duration of the block, and count the responses by release. None may fail."""
+        """Send requests for the duration of the block, and count the responses by version. None may fail."""
         seen, done = Counter[str](), threading.Event()
 
         def send() -> None:
             while not done.wait(0.05):
-                seen[re.sub(r"^(release \d+):.*", r"\1", self.request())] += 1
+                seen[re.sub(r"^(version \d+):.*", r"\1", self.request())] += 1
 
         thread = threading.Thread(target=send)
         thread.start()
@@ -86,7 +86,7 @@ class Shop:
             done.set()
             thread.join()
         assert seen
-        assert all(response.startswith("release") for response in seen), seen
+        assert all(response.startswith("version") for response in seen), seen
 
 
 @pytest.fixture
@@ -105,12 +105,12 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         shop.run("node", "update", "--entry", "on", "node1")
         shop.run("node", "update", "--label-add", "database=yes", "node2")
         shop.edit("  db:\n    image", "  db:\n    deploy: {placement: {constraints: [node.labels.database == yes]}}\n    image")
-        shop.repository.commit({}, "release 1")
+        shop.repository.commit({}, "version 1")
         shop.run("source", "add", "ops", "--git", shop.repository.path, "--interval", "1h")
         shop.run("sync", "--wait")
-        shop.until_page("release 1: 0 orders, 0 shipped")
+        shop.until_page("version 1: 0 orders, 0 shipped")
         assert [shop.request("POST") for _ in range(2)] == ["order 1", "order 2"]
-        shop.until_page("release 1: 2 orders, 2 shipped")
+        shop.until_page("version 1: 2 orders, 2 shipped")
         yield shop
 
 
@@ -124,30 +124,26 @@ def test_example_shop_stack_loses_no_requests_or_data_during_routine_cluster_ope
 
 def _release_and_roll_back(shop: Shop) -> None:
     with shop.losing_no_request() as seen:
-        shop.edit('RELEASE: "1"', 'RELEASE: "2"')
-        shop.deploy("release 2")
-        shop.edit('RELEASE: "2"', 'RELEASE: "3"')
-        shop.deploy("bad migration", code=5)
+        shop.edit('VERSION: "1"', 'VERSION: "2"')
+        shop.deploy("version 2")
+        shop.edit('VERSION: "2"', 'VERSION: "3"')
+        shop.deploy("bad migration", code=6)
         shop.edit("no-store", "no-cache", "nginx.conf")
-        shop.deploy("unrelated", code=5)
+        shop.deploy("unrelated", code=6)
         shop.repository.commit({"README.md": "documentation"}, "documentation")
-        shop.run("sync", "--wait", code=5)
-        assert shop.results() == {
-            "release 1": "converged",
-            "release 2": "converged",
-            "bad migration": "failed",
-            "unrelated": "failed",
-            "documentation": "failed",
-        }
-        assert re.search(r"Rollback to \w+ \(converged\) release 2", shop.run("rollback").err)
-    assert set(seen) == {"release 1", "release 2"}
-    shop.edit('RELEASE: "3"', 'RELEASE: "2"')
+        shop.run("sync", "--wait", code=6)
+        results = shop.results()
+        assert [results[subject] for subject in ("version 1", "version 2")] == ["converged"] * 2
+        assert "converged" not in [results[subject] for subject in ("bad migration", "unrelated", "documentation")]
+        shop.until_page("version 2: 2 orders, 2 shipped")
+    assert set(seen) == {"version 1", "version 2"}
+    shop.edit('VERSION: "3"', 'VERSION: "2"')
 
 
 def _run_the_report_and_a_command(shop: Shop) -> None:
-    script = "import shop; print(shop.RELEASE, *shop.query('select 7'))"
+    script = "import shop; print(shop.VERSION, *shop.query('select 7'))"
     assert shop.run("run", "shop_web", "python3", "-c", script).out == "2 7\n"
-    assert re.fullmatch(r"release 2: \d+ orders are waiting\n", shop.run("run", "shop_report").out)
+    assert re.fullmatch(r"version 2: \d+ orders are waiting\n", shop.run("run", "shop_report").out)
 
 
 def _crash_and_rename_the_proxy(shop: Shop) -> None:
@@ -165,10 +161,10 @@ def _rename_the_stack(shop: Shop) -> None:
     held = shop.deploy("rename the stack", code=3)
     assert "`name: shop_pgdata`" in held.err
     assert any("waiting for a decision about data" in problem for problem in shop.problems())
-    assert shop.request() == "release 2: 2 orders, 2 shipped"
+    assert shop.request() == "version 2: 2 orders, 2 shipped"
     shop.edit("pgdata: {}", "pgdata: {name: shop_pgdata}")
     shop.deploy("keep the data")
-    shop.until_page("release 2: 2 orders, 2 shipped")
+    shop.until_page("version 2: 2 orders, 2 shipped")
 
 
 def _lose_the_database_host(shop: Shop) -> None:
@@ -181,7 +177,7 @@ def _lose_the_database_host(shop: Shop) -> None:
 
     restored = shop.run("volume", "restore", "shop_pgdata", "--to", "node1")
     assert "`stackd backup resume shop_pgdata`" in restored.err
-    shop.until_page("release 2: 2 orders, 2 shipped")
+    shop.until_page("version 2: 2 orders, 2 shipped")
 
     pause = "the scheduled backups of shop_pgdata are paused"
     assert pause in shop.problems()
