@@ -287,7 +287,11 @@ class VolumeBackupRunner:
         if folder is None:
             return
         if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._tasks.users_of(volume):
-            raise StackdError("backup.volume.exists", f"volume {volume} already exists on this node")
+            hint = (
+                "choose another name; or, to delete that volume's data, stop the services that use it, "
+                f"run `stackd volume release {volume}` and `stackd volume rm {volume}`, and restore again"
+            )
+            raise StackdError("backup.volume.exists", f"volume {volume} already exists on this node", hint=hint)
 
     async def _exchange(self, volume: str, fresh: Path, report: ReportProgress, keep: Callable[[], None]) -> None:
         """Swap the directory `fresh`, which holds a restored backup, with the volume's content, once the tasks that use the

@@ -197,6 +197,7 @@ def test_backup_pauses_tasks_only_if_the_volume_changed_and_restore_is_atomic(tm
         with pytest.raises(StackdError) as there:
             await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before"), ignore_progress)
         assert there.value.code == "backup.volume.exists"
+        assert "`stackd volume rm before`" in there.value.hint
 
     run_scenario(tmp_path, scenario)
 
