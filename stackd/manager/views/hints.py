@@ -10,12 +10,14 @@ import re
 from typing import NamedTuple
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
+from stackd.api.views.sources import SourceView
+from stackd.base.waiting import NEW_COMMIT
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.release_history import rollback_targets
 from stackd.engine.state.releases import StackHold
-from stackd.engine.state.values import RevisionState
+from stackd.engine.state.values import RevisionState, SourceKind
 from stackd.engine.state.view import View
 
 
@@ -156,6 +158,19 @@ def retry_command(source: str, hold: StackHold) -> str:
     if not hold.definition:
         return f"stackd stack rm {hold.stack} --override"
     return f"stackd sync {source} --stack {hold.stack} --retry"
+
+
+def steps_after_rollback(source: SourceView, commit: str, *, has_failed: bool) -> str:
+    """Return the ways to go on after `commit` of a source was rolled back.
+
+    A person may have gone back over several commits. `--retry` covers the stacks of only one, and `source resume` all.
+    """
+    fix = f"push a fix or run `git revert {commit}`"
+    if source.kind == SourceKind.DIRECTORY:
+        fix = "correct the files"
+    if has_failed:
+        return f"{fix}; or, if the cause is gone, run `stackd sync {source.name} --retry`"
+    return f"{fix}; or {NEW_COMMIT.hint(source.name)}"
 
 
 def retry_step(view: View, service: Service) -> str:

@@ -56,6 +56,7 @@ from stackd.manager.views.hints import (
     retry_step,
     rollback_command,
     rolls_back_stack,
+    steps_after_rollback,
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
@@ -533,7 +534,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             ACT if has_failed else KNOW,
             what,
             why,
-            f"push a fix or run `git revert {commit}`; or {NEW_COMMIT.hint(source.name)}",
+            steps_after_rollback(source, commit, has_failed=has_failed),
             since=source.hold.at,
         )
     if source.awaits:

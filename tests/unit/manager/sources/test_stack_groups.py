@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 import pytest
 
@@ -177,6 +178,18 @@ def test_freed_stack_is_deployed_again_with_its_group(tell, reverts):
         await team.wait(commit, 0)
 
     tell(story, reverts=reverts)
+
+
+def test_status_offers_a_retry_that_brings_back_all_stacks_of_a_reverted_commit(tell):
+    async def story(team):
+        await team.push(shop=app("bad"), blog=app("app:2"))
+        (retry,) = re.findall(r"if the cause is gone, run `stackd (.*?)`", await team.run("status"))
+        assert retry == "sync main --retry"
+        team.manager.broken.clear()
+        await team.run(retry, 0)
+        assert images(team) == ("bad", "app:2")
+
+    tell(story, reverts=True)
 
 
 def test_resume_names_the_stacks_that_it_retries(tell):
