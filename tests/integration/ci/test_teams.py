@@ -1,4 +1,4 @@
-"""Two teams follow docs/guides/teams.md with a real Gitea, registry and manager."""
+"""Two teams follow docs/guides/teams.md, and the hotfix of environments.md, with a real Gitea, registry and manager."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from tests.integration.ci.runner import REGISTRY, Runner
 from tests.support.pipelines import EXAMPLE
 from tests.support.servers.gitea import ADDRESS, REPOSITORY
 
-GUIDE = (EXAMPLE.parents[1] / "docs" / "guides" / "teams.md").read_text().replace("registry.example.com", REGISTRY)
-SETTINGS, SET_UP, RELEASE, ROLL_BACK, HOTFIX, END_HOTFIX = re.findall(r"```\w*\n(.*?)```", GUIDE, re.DOTALL)
+GUIDES = EXAMPLE.parents[1] / "docs" / "guides"
+TEAMS = (GUIDES / "teams.md").read_text().replace("registry.example.com", REGISTRY)
+HOTFIXES = (GUIDES / "environments.md").read_text().partition("### Hotfixes")[2]
+BLOCK = re.compile(r"```\w*\n(.*?)```", re.DOTALL)
+SETTINGS, SET_UP, RELEASE, ROLL_BACK = BLOCK.findall(TEAMS)
+HOTFIX, END_HOTFIX = BLOCK.findall(HOTFIXES)[:2]
 STACK = """\
 services:
   web:
     image: %s
     stop_grace_period: 0s
     deploy: {update_config: {monitor: 2s}}
-    x-stackd: {executor: container}
 """
 
 
