@@ -35,6 +35,7 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     - `environment`, `suffix`: the environment whose override files are merged into its stacks, and the text to append to their
       names; "" for none.
     - `after`, `after_time_ns`: deploy only commits that have been healthy for that time in the source `after`; "" for all.
+    - `builder`: the node that builds its images; "" for none.
     """
 
     name: str
@@ -54,6 +55,7 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     after: str | None = None
     after_time_ns: int | None = None
     manages_cluster: bool | None = None
+    builder: str | None = None
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):

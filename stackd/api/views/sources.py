@@ -112,3 +112,5 @@ class SourceView(View, frozen=True, kw_only=True):
     manages_cluster: bool = False
     held_stacks: tuple[str, ...] = ()
     """The stacks that aren't deployed as the source has them, because that definition was rolled back."""
+    builder: str = ""
+    """The node that builds the source's images, or "" if it has none."""

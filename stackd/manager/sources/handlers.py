@@ -190,6 +190,7 @@ def updated_source(request: api.PutSourceRequest, before: Source | None, sealer:
         suffix=base.suffix if request.suffix is None else request.suffix,
         after=base.after if request.after is None else request.after,
         after_time_ns=Duration(base.after_time_ns if request.after_time_ns is None else request.after_time_ns),
+        builder=base.builder if request.builder is None else request.builder,
     )
     NamedEnvironment(source.environment, source.suffix).check()
     is_unguarded = source.manages_cluster and not source.signers and request.needs_approval is None

@@ -149,6 +149,7 @@ def source_view(
         reverts=reverts,
         stacks=tuple(stack.name for stack in stacks),
         manages_cluster=source.manages_cluster,
+        builder=source.builder,
         needs_signature=bool(source.signers),
         new_names=source.new_names,
         environment=source.environment,

@@ -480,6 +480,13 @@ SOURCES = _group(
         "Apply the repository's .stackd-cluster.yaml. Commits then need an admin's approval, or --signers.",
         "--manage-cluster/--no-manage-cluster",
     ),
+    Key(
+        "builder",
+        Kind.TEXT,
+        "Node with Docker that builds the images of each commit, if .stackd.yaml turns builds on.",
+        "--builder",
+        "NODE",
+    ),
 )
 
 ENVIRONMENTS = _group(

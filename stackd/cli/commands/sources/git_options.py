@@ -36,6 +36,7 @@ _OPTIONS = (
     key_option(SOURCES["hook_secret"]),
     key_option(SOURCES["ca"], "authority"),
     key_option(SOURCES["manages_cluster"], default=None),
+    key_option(SOURCES["builder"]),
 )
 
 _NAMES = (
@@ -57,6 +58,7 @@ _NAMES = (
     "on_failure",
     "allowed",
     "manage_cluster",
+    "builder",
 )
 
 
@@ -94,6 +96,7 @@ def _request_fields(
     on_failure: str | None,
     allowed: tuple[str, ...],
     manage_cluster: bool | None,
+    builder: str | None,
 ) -> dict[str, Any]:
     from stackd.gitops.credentials import Credentials
 
@@ -103,6 +106,7 @@ def _request_fields(
         "interval_ns": interval,
         "environment": environment,
         "suffix": suffix,
+        "builder": builder,
     }
     source_options |= {"after": after, "after_time_ns": after_time, "manages_cluster": manage_cluster}
     if allowed:

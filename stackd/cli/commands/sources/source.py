@@ -113,6 +113,7 @@ def add(invocation: Invocation, name: str, git: str, source_options: dict[str, A
 )
 @click.option("--no-suffix", is_flag=True, help="Stop appending a suffix to stack names.")
 @click.option("--no-after", is_flag=True, help="Undo --after: deploy the newest commit without waiting for another git source.")
+@click.option("--no-builder", is_flag=True, help="Stop building the source's images on a node.")
 @_DETACH
 @output_option("table", "json")
 @host_option
@@ -128,6 +129,7 @@ def update(
     no_environment: bool,
     no_suffix: bool,
     no_after: bool,
+    no_builder: bool,
     detach: bool,
 ) -> None:
     """Update a source's location, credentials or settings."""
@@ -137,7 +139,13 @@ def update(
         source_options["credentials"] = NO_CREDENTIALS
     if no_after:
         source_options.setdefault("after_time_ns", 0)
-    resets = {"signers": no_signers, "environment": no_environment, "suffix": no_suffix, "after": no_after}
+    resets = {
+        "signers": no_signers,
+        "environment": no_environment,
+        "suffix": no_suffix,
+        "after": no_after,
+        "builder": no_builder,
+    }
     for option, is_reset in resets.items():
         if is_reset and option in source_options:
             raise click.UsageError(f"--no-{option} cannot be combined with --{option}")

@@ -162,6 +162,7 @@ def _with_environment_of(before: Source, source: Source) -> Source:
         after=before.after,
         after_time_ns=before.after_time_ns,
         manages_cluster=before.manages_cluster,
+        builder=before.builder,
     )
 
 

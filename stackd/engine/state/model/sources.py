@@ -68,6 +68,8 @@ class Source(Record, tag="source"):
     approved_content: Annotated[ApprovedContent | None, since(8)] = None
     resumed_at: Annotated[Instant, since(RELEASES_LEVEL)] = Instant(0)
     """The time of the last `source resume`. Its change makes the poller submit a commit that it has submitted before."""
+    builder: Annotated[str, since(9)] = ""
+    """The node that builds its images, as the admin has named it, since a cluster file may name one that joins later."""
 
     @property
     def key(self) -> str:
