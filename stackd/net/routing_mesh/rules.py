@@ -10,7 +10,7 @@ A new connection from another host is accepted only if it is for a mesh port, or
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 
 from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel.filter_table import Filter, render_changes
@@ -30,6 +30,12 @@ _MARKS = 0x53000000
 """High byte of the firewall marks with which the routing mesh routes a connection to another host. The low three bytes are
 taken from that host's address.
 """
+
+_TAILSCALE_RANGE = IPv4Network("100.64.0.0/10")
+"""Tailscale drops packets with a source in this range (RFC 6598) unless they arrive on its own device."""
+
+_DUMMY_SOURCE = "192.0.0.8"
+"""The IPv4 dummy address (RFC 7600)."""
 
 _Port = tuple[str, int]
 
@@ -83,17 +89,18 @@ table {TABLE} {{
 {f"        elements = {{ {published} }}{chr(10)}" if published else ""}\
     }}
     chain admit {{
+{_hide_tailscale_replies(hosts)}\
         ct state established,related accept
         ct status dnat accept
         fib daddr type local meta l4proto {{ tcp, udp }} meta l4proto . th dport @published accept
         drop
     }}
     chain input {{
-        type filter hook input priority filter
+        type filter hook input priority filter - 10
         iifname "{DEVICE}" goto admit
     }}
     chain forward {{
-        type filter hook forward priority filter
+        type filter hook forward priority filter - 10
         iifname "{DEVICE}" goto admit
     }}
     chain martians {{
@@ -156,6 +163,17 @@ def render_update(hosts: Collection[str], before: Sequence[MeshPort], after: Seq
 def drop_table() -> str:
     """Return the ruleset that deletes the routing mesh table, whether or not it exists."""
     return f"add table {TABLE}\ndelete table {TABLE}\n"
+
+
+def _hide_tailscale_replies(hosts: Collection[str]) -> str:
+    """Return the rule that lets replies from hosts in Tailscale's range pass Tailscale's filter, or "" without such hosts.
+
+    A reply has the other host's address until NAT restores the one that the client dialed, which happens after the filter. In
+    between, it gets a dummy source. Conntrack and routing have already seen the real one.
+    """
+    if not any(IPv4Address(host) in _TAILSCALE_RANGE for host in hosts):
+        return ""
+    return f"        ct direction reply ct status dnat ip saddr {_TAILSCALE_RANGE} ip saddr set {_DUMMY_SOURCE}\n"
 
 
 def _host_chain(host: str) -> str:
