@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hosts import mesh_host
+from tests.support.hosts import mesh_host, namespaces
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -195,3 +195,26 @@ def test_routing_mesh_keeps_an_open_connection_after_its_port_is_removed(testbed
         testbed.send(host.number, testbed.message(host, {}))
     until(lambda: "tcp . 8080" not in testbed.hosts[0].run("nft", "list", "ruleset"), "the port is removed")
     assert client.communicate("last words\n", timeout=30)[0] == "last words\n"
+
+
+TAILSCALE_RULES = """
+add table ip ts
+add chain ip ts in { type filter hook input priority 0; }
+add chain ip ts through { type filter hook forward priority 0; }
+add rule ip ts in iifname != { lo, eth0 } ip saddr 100.64.0.0/10 drop
+add rule ip ts through oifname eth0 ip saddr 100.64.0.0/10 drop
+"""
+
+
+@pytest.fixture
+def tailnet(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(namespaces, "NET", "100.64.0")
+
+
+def test_routing_mesh_answers_the_tailnet_and_the_node_beside_tailscales_rules(tailnet: None, testbed: MeshTestbed) -> None:
+    entry, _, _, laptop = testbed.hosts
+    entry.run("nft", TAILSCALE_RULES)
+    testbed.serve(testbed.hosts[1], "b")
+    testbed.mesh({1: 1})
+    assert testbed.responses(3, entry.address) == {f"b {laptop.address}": 1}
+    assert testbed.responses(0, "127.0.0.1") == {f"b {entry.address}": 1}
