@@ -115,6 +115,12 @@ class DesiredNetwork(Record):
     gone: tuple[ServiceId, ...] = ()
     vni: int = 0
     encrypted: bool = False
+    path_mtu: int = 0
+    """The cluster's size limit for packets between hosts, or 0."""
+
+    @property
+    def has_ipv6(self) -> bool:
+        return any(":" in subnet.subnet for subnet in self.subnets)
 
 
 class WireGuardPeer(Record):

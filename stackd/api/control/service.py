@@ -259,6 +259,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `notify` names the secrets that hold the cluster-wide notification targets.
     - `pushed_image_retention_seconds` is the age at which unneeded pushed images are removed, or 0 to keep them.
     - `log_retention_seconds` and `log_max_bytes` limit the logs of removed tasks on each node.
+    - `path_mtu` limits the size of the tasks' packets between nodes, with their encapsulation; 0 removes the limit.
     """
 
     history: int | None = None
@@ -287,6 +288,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_dns_secret: str = ""
     name: str | None = None
     dashboard: str | None = None
+    path_mtu: int | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

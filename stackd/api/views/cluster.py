@@ -19,6 +19,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     - `backup_to`: the repository that the cluster state is backed up to, or "" for none.
     - `audit_days`: the retention of the audit log, or 0 until all managers support it.
     - `notify`: the secrets that hold the cluster-wide notification targets.
+    - `path_mtu`: the size limit of the tasks' packets between nodes, or 0 if nodes only measure it.
     """
 
     id: str
@@ -45,6 +46,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     log_max_bytes: int = 0
     name: str = ""
     dashboard_url: str = ""
+    path_mtu: int = 0
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

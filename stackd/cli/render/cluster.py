@@ -61,6 +61,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Audit log": f"{settings.audit_days} days" if settings.audit_days else "",
         "Task logs": _log_retention(settings) if settings.log_max_bytes else "",
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
+        "Path MTU": f"at most {settings.path_mtu} bytes" if settings.path_mtu else "",
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         **_ingress(settings.ingress),

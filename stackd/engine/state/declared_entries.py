@@ -38,6 +38,7 @@ def stored_entries(view: View) -> dict[str, Any]:
             "audit_days": cluster.audit_days,
             "history": cluster.history_limit,
             "addresses": {"pools": cluster.address_pools, "mask_length": cluster.subnet_bits},
+            "path_mtu": cluster.path_mtu,
             "cert_expiry": view.authority and view.authority.certificate_life_ns,
             "allow": cluster.allowed,
             "backup": cluster.backup,

@@ -168,6 +168,7 @@ class StatusHandlers:
             rebalance_tasks=request.rebalance,
             address_pools=request.address_pools,
             subnet_bits=request.subnet_bits,
+            path_mtu=request.path_mtu,
             allow=request.allow,
             disallow=request.disallow,
             acme=updated_acme_settings(

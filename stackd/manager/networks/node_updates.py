@@ -14,7 +14,7 @@ import msgspec
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
 from stackd.engine.state.limited_access import limited_deployers
-from stackd.engine.state.model import AttachedContainer, Network, Service, Stack, User
+from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, User
 from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.ownership import is_preview
 from stackd.engine.state.status import Endpoint, NetworkStatus
@@ -63,6 +63,7 @@ class NetworkDirectory:
         self.endpoints = ClusterEndpoints(view, self._faults)
         self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._networks: dict[NetworkId, DesiredNetwork] = {}
+        self._path_mtu = view.cluster.path_mtu if view.cluster is not None else 0
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
         self._networks_by_service: dict[ServiceId, frozenset[NetworkId]] = {}
         for status in view.network_statuses.values():
@@ -93,6 +94,11 @@ class NetworkDirectory:
                 case Network() | NetworkStatus():
                     if self._update_network(row.id, row.name):
                         changed.setdefault(row.id, set()).add(WHOLE)
+                case Cluster() if row.path_mtu != self._path_mtu:
+                    self._path_mtu = row.path_mtu
+                    for id, known in tuple(self._networks.items()):
+                        self._networks[id] = msgspec.structs.replace(known, path_mtu=row.path_mtu)
+                        changed.setdefault(id, set()).add(WHOLE)
                 case Service():
                     services[row.id] = None
                 case Endpoint():
@@ -135,6 +141,7 @@ class NetworkDirectory:
             subnets=tuple(Subnet(subnet=pool.subnet, gateway=pool.gateway) for pool in status.pools),
             vni=status.vni,
             encrypted=network.spec.is_encrypted,
+            path_mtu=self._path_mtu,
         )
         if self._networks.get(id) == current:
             return False

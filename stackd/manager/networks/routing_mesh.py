@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Cluster, Task
 from stackd.engine.state.node_addresses import data_path_address_of
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
@@ -28,7 +28,7 @@ PortKey = tuple[str, int]
 """Key of a published port, such as ("tcp", 8080)."""
 
 ALL: PortKey = ("", 0)
-"""Marker meaning that all ports changed, because a node joined or left the mesh."""
+"""Marker meaning that all ports changed, because a node joined or left the mesh, or the path MTU was set."""
 
 WAITING: PortKey = ("waiting", 0)
 """Marker meaning that other ports have waiting clients now. Every message lists them all."""
@@ -51,6 +51,7 @@ class MeshPorts:
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
         self._services: dict[PortKey, str] = {}
         self._senders = VxlanSenders()
+        self._path_mtu = view.cluster.path_mtu if view.cluster is not None else 0
         self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._waiting_ports = self._find_waiting_ports()
         for status in view.node_statuses.values():
@@ -68,6 +69,9 @@ class MeshPorts:
                     tasks.update((task.id, None) for task in self._view.tasks_of_service(ServiceId(row.service_id)))
                 case NodeStatus():
                     changed |= self._update_node(row.id)
+                case Cluster() if row.path_mtu != self._path_mtu:
+                    self._path_mtu = row.path_mtu
+                    changed.add(ALL)
                 case _:
                     pass
         for table, key in changes.deletes:
@@ -99,6 +103,7 @@ class MeshPorts:
             senders=self._senders.addresses if complete else (),
             entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
             waiting=self._waiting_ports,
+            path_mtu=self._path_mtu,
         )
 
     def _mesh_port(self, port_key: PortKey) -> MeshPort:

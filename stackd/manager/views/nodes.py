@@ -107,6 +107,7 @@ def cluster_view(view: View) -> ClusterView:
         rebalance_tasks=cluster.rebalance_tasks,
         address_pools=cluster.address_pools,
         subnet_bits=cluster.subnet_bits,
+        path_mtu=cluster.path_mtu,
         allowed=cluster.allowed,
         acme_email=cluster.acme.email if cluster.acme is not None else "",
         acme_directory=cluster.acme.directory if cluster.acme is not None else "",

@@ -69,6 +69,8 @@ class OverlayKernel:
         """The path MTU and IP version between hosts. Interface MTUs leave room for the encapsulation."""
         self.encrypted: frozenset[NetworkId] = frozenset()
         """The encrypted networks, whose MTU must also leave room for WireGuard."""
+        self.ipv4_only: frozenset[NetworkId] = frozenset()
+        """The networks that are known to have no IPv6 subnet, so that their MTU may be below the minimum of IPv6."""
         self.has_tunnels = False
         """True if the kernel supports VXLAN, so that networks can span nodes. Set by `check_support`."""
         self._sockets: dict[NetworkId, VxlanNetlink] = {}
@@ -222,9 +224,10 @@ class OverlayKernel:
                 endpoints[veth.endpoint].set_mtu(veth.interface, mtu)
 
     def _mtu(self, network: NetworkId) -> int:
+        has_ipv6 = network not in self.ipv4_only
         if network in self.encrypted:
-            return inner_mtu(min(wireguard.MTU, self.outer_mtu - wireguard.OVERHEAD), 6)
-        return inner_mtu(self.outer_mtu, self.version)
+            return inner_mtu(wireguard.payload_mtu(self.outer_mtu), 6, has_ipv6=has_ipv6)
+        return inner_mtu(self.outer_mtu, self.version, has_ipv6=has_ipv6)
 
     def _netlink(self, network: NetworkId) -> VxlanNetlink:
         if network not in self._sockets:

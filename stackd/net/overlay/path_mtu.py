@@ -2,7 +2,8 @@
 
 The kernel knows the MTU of local interfaces and routes, and of hops that send ICMP errors. But some networks silently drop
 large packets, so that small responses arrive and large ones don't. Each host is therefore pinged with several sizes and
-fragmentation disabled, and the largest reply wins. If a host never replies, the kernel's value is used.
+fragmentation disabled, and the largest reply wins. If a host never replies, the kernel's value is used. The cluster's
+`path_mtu` setting limits the result, for paths that drop both large packets and pings.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from ipaddress import ip_address
 from stackd.net.constants import vxlan_port
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
 
-SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280)
+SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280, 1200, 1100, 1000)
 """Common path MTUs to probe. The kernel's own value is probed as well."""
 
 FIRST_WAIT_SECONDS = 0.05
@@ -77,6 +78,8 @@ class PathMtuCache:
     """Cache of the path MTU to each host. A path is probed again when the kernel's value for it changes."""
 
     def __init__(self) -> None:
+        self.limit = 0
+        """The cluster's `path_mtu` setting, or 0."""
         self._known: dict[str, tuple[int, int]] = {}
         """The kernel's MTU and the probed MTU, by host."""
 
@@ -86,7 +89,8 @@ class PathMtuCache:
         changed = {host: size for host, size in kernel_mtus.items() if self._known.get(host, (0, 0))[0] != size}
         found = probe_path_mtus(changed) if changed else {}
         self._known = {host: (size, found.get(host) or self._known[host][1]) for host, size in kernel_mtus.items()}
-        return min((size for _, size in self._known.values()), default=DEFAULT_MTU)
+        measured = min((size for _, size in self._known.values()), default=DEFAULT_MTU)
+        return min(measured, self.limit or measured)
 
 
 def kernel_path_mtu(host: str) -> int:
@@ -102,7 +106,7 @@ def kernel_path_mtu(host: str) -> int:
 
 def probe_path_mtus(sizes: Mapping[str, int]) -> dict[str, int]:
     """Measure the path MTU to each host by pinging it with several packet sizes, up to its value in `sizes`. A host that never
-    replies keeps that value.
+    replies keeps that value, unless a router has told the kernel of a lower one meanwhile.
     """
     with ExitStack() as stack:
         echoes = {host: _EchoProbe(host, size) for host, size in sizes.items()}
@@ -114,7 +118,7 @@ def probe_path_mtus(sizes: Mapping[str, int]) -> dict[str, int]:
         for echo in silent:
             echo.send([echo.max_size, *(size for size in SIZES if size < echo.max_size)])
         _wait_for_replies(silent, WAIT_SECONDS)
-        return {host: echo.answered or echo.max_size for host, echo in echoes.items()}
+        return {host: echo.answered or min(echo.max_size, kernel_path_mtu(host)) for host, echo in echoes.items()}
 
 
 class _EchoProbe:

@@ -36,6 +36,8 @@ class VxlanPeers:
         """Store the desired networks from the managers. `peers` are the nodes of the encrypted networks."""
         self._desired = desired
         self._kernel.encrypted = frozenset(id for id, network in desired.items() if network.encrypted)
+        self._kernel.ipv4_only = frozenset(id for id, network in desired.items() if not network.has_ipv6)
+        self._paths.limit = max((network.path_mtu for network in desired.values()), default=0)
         plain = frozenset(host for network in desired.values() if not network.encrypted for host in hosts_of(network))
         self._hosts = plain | {peer.host for peer in peers}
 

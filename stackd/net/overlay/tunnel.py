@@ -16,8 +16,11 @@ from stackd.net.kernel.vxlan import VxlanEntries, canonical_address
 OVERHEAD = {4: 50, 6: 70}
 """Bytes that VXLAN adds to each packet, by the IP version of the hosts."""
 
-_MIN_MTU = 1280
-"""Minimum MTU of IPv6 (RFC 8200, section 5)."""
+_MIN_IPV4_MTU = 576
+"""Packet size that every IPv4 host accepts (RFC 791)."""
+
+_MIN_IPV6_MTU = 1280
+"""Minimum MTU of IPv6 (RFC 8200, section 5). The kernel deletes the IPv6 addresses of an interface with a lower one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +64,10 @@ def version_of(hosts: Collection[str]) -> int:
     return 6 if hosts and all(":" in host for host in hosts) else 4
 
 
-def inner_mtu(outer: int, version: int) -> int:
-    """Return the MTU for tasks when the path MTU between the hosts is `outer`."""
-    return max(_MIN_MTU, outer - OVERHEAD[version])
+def inner_mtu(outer: int, version: int, *, has_ipv6: bool = False) -> int:
+    """Return the MTU for tasks when the path MTU between the hosts is `outer`. `has_ipv6` is True if the tasks use IPv6."""
+    floor = _MIN_IPV6_MTU if has_ipv6 else _MIN_IPV4_MTU
+    return max(floor, outer - OVERHEAD[version])
 
 
 def hardware_address(seed: bytes) -> bytes:

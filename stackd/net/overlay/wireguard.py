@@ -64,6 +64,16 @@ again.
 """
 
 
+def payload_mtu(outer: int) -> int:
+    """Return the size of the largest packet that WireGuard carries over a path with the MTU `outer`. WireGuard pads packets to
+    a multiple of 16 bytes, but not beyond its device's MTU.
+    """
+    room = outer - OVERHEAD
+    if room >= MTU:
+        return MTU
+    return room - room % 16
+
+
 def tunnel_address(host: str) -> str:
     """Return a host's IPv6 address inside the WireGuard tunnel, derived from its normal IP address `host`."""
     address = ip_address(host)

@@ -50,6 +50,8 @@ class NodeMeshPorts(Record, tag="node-entrances"):
     senders: tuple[str, ...] = ()
     waiting: tuple[int, ...] = ()
     """All published TCP ports whose new connections wait for the next task."""
+    path_mtu: int = 0
+    """The cluster's size limit for packets between hosts, or 0."""
 
 
 NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)

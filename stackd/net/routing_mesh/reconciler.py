@@ -199,6 +199,9 @@ class RoutingMeshReconciler:
         if not desired.here or not hosts or not (desired.entrances or has_device or self._is_prepared):
             self._clear()
             return  # an existing device stays after the last port is gone, because stopping tasks still reply
+        if desired.path_mtu != self._paths.limit:
+            self._paths.limit = desired.path_mtu
+            self._check_device_at = 0.0
         is_check_due = count_repairs or time.monotonic() >= self._check_device_at  # frequent updates must not postpone it
         if has_device and not is_check_due and (desired.here, hosts) == self._routed:
             # Only ports have changed. Reading routes and interfaces would wait for the kernel, which exiting tasks keep busy.

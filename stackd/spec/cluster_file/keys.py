@@ -135,6 +135,14 @@ SETTINGS = _group(
         ),
     ),
     Key(
+        "path_mtu",
+        Kind.INTEGER,
+        "Size of the largest IP packet that passes between nodes, for paths that silently drop larger ones (default: 0, "
+        "measure it).",
+        "--path-mtu",
+        "BYTES",
+    ),
+    Key(
         "cert_expiry",
         Kind.DURATION,
         "Validity period of newly issued node certificates.",

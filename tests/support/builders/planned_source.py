@@ -13,7 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.model import Source
-from stackd.engine.state.node_features import FETCHES_FILES, LEVEL_7_SPECS
+from stackd.engine.state.node_features import FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree
@@ -51,7 +51,8 @@ class PlannedSource:
     async def add(self, location: str = "x", **settings) -> PlannedSource:
         source = Source(name=self.name, kind=SourceKind.GIT, location=location, **settings)
         node = self.manager.registration()
-        description = structs.replace(node.description, features=(*node.description.features, FETCHES_FILES, LEVEL_7_SPECS))
+        features = (*node.description.features, FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS)
+        description = structs.replace(node.description, features=features)
         await self.manager.submit(structs.replace(node, description=description))
         await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await self.manager.writer.execute(PutSource(source=source, principal=SYSTEM, with_credentials=True))

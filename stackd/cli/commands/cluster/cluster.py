@@ -106,6 +106,7 @@ def info(invocation: Invocation) -> None:
 @key_option(SETTINGS["history"])
 @key_option(SETTINGS["addresses"]["pools"], "pools")
 @key_option(SETTINGS["addresses"]["mask_length"], "mask_length")
+@key_option(SETTINGS["path_mtu"], type=click.IntRange(0, 65_535))
 @key_option(SETTINGS["cert_expiry"])
 @click.option("--autolock/--no-autolock", default=None, help="Require the unlock key to start a manager.")
 @key_option(SETTINGS["allow"], "allow")
@@ -138,6 +139,7 @@ def update(
     audit_days: int | None,
     pools: tuple[str, ...],
     mask_length: int | None,
+    path_mtu: int | None,
     cert_expiry: Duration | None,
     autolock: bool | None,
     allow: tuple[str, ...],
@@ -174,6 +176,7 @@ def update(
         rebalance=rebalance,
         address_pools=pools or None,
         subnet_bits=mask_length,
+        path_mtu=path_mtu,
         allow=allow,
         disallow=disallow,
         acme_email="" if acme_email == "off" else acme_email,
@@ -205,6 +208,7 @@ def update(
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         _check_applied("--acme-dns", acme_email != "off" and request.acme_dns, settings.acme_dns)
         _check_applied("--name", name, settings.name)
+        _check_applied("--path-mtu", path_mtu, settings.path_mtu)
         _check_applied("--dashboard", dashboard != "off" and dashboard, settings.dashboard_url)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)

@@ -29,6 +29,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.node_features import LEVEL_9_SPECS
 from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL
 from stackd.engine.state.slot_volumes import expand_recorded_templates
 from stackd.engine.state.status import Volume
@@ -57,6 +58,9 @@ SUBNET_BITS_MIN = 8
 SUBNET_BITS_MAX = 29
 """Longest subnet prefix that still has addresses for a gateway and a few tasks."""
 
+PATH_MTU_MIN = 1000
+PATH_MTU_MAX = 9000
+
 
 def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     """Update the given cluster settings and mark all services for reconciliation."""
@@ -84,6 +88,9 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, backup=given.backup)
     if given.data_path_port is not None:
         changed = msgspec.structs.replace(changed, data_path_port=given.data_path_port)
+    if given.path_mtu is not None and given.path_mtu != present.path_mtu:
+        _check_path_mtu(draft, given.path_mtu)
+        changed = msgspec.structs.replace(changed, path_mtu=given.path_mtu)
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_log_retention(with_address_pools(changed, given), given)
@@ -108,6 +115,20 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     )
     draft.event("cluster.changed", "cluster", f"cluster settings changed{rights}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _check_path_mtu(draft: Draft, path_mtu: int) -> None:
+    """Raise Refusal if a limit for the packets between nodes is out of range, or if a node would ignore it."""
+    if not path_mtu:
+        return
+    _check_range("the path MTU", path_mtu, PATH_MTU_MIN, PATH_MTU_MAX)
+    for status in draft.node_statuses.values():
+        if LEVEL_9_SPECS not in status.description.features:
+            raise Refusal(
+                "cluster.upgrading",
+                f"cannot set the path MTU: node {status.description.hostname} runs an older version",
+                "upgrade all nodes; `stackd node ls -o wide` shows their versions",
+            )
 
 
 def _retry_acme_orders(draft: Draft, acme: Acme, former: Acme | None) -> None:

@@ -53,6 +53,7 @@ class UpdateCluster(Record):
     docker_ingress: Annotated[NetworkSpec | None, since(6)] = None
     name: Annotated[str | None, since(7)] = None
     dashboard: Annotated[str | None, since(7)] = None
+    path_mtu: Annotated[int | None, since(9)] = None
 
 
 class ReportClock(Record):

@@ -109,6 +109,8 @@ class Cluster(Record, tag="cluster"):
     name: Annotated[str, since(7)] = ""
     dashboard: Annotated[str, since(SIGN_INS_LEVEL)] = ""
     """The host name under which the entry nodes serve the dashboard, if any."""
+    path_mtu: Annotated[int, since(9)] = 0
+    """The size limit of the tasks' packets between nodes, with their encapsulation, or 0 if nodes only measure it."""
 
 
 ENTRY_LABEL = "stackd.entry"

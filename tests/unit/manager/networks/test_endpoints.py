@@ -10,7 +10,7 @@ import pytest
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
-from stackd.engine.state.model import AttachedContainer, Network, Row, Task
+from stackd.engine.state.model import AttachedContainer, Cluster, Network, Row, Task
 from stackd.engine.state.network_keys import KEY
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus
 from stackd.engine.state.store import Store, Transaction
@@ -80,6 +80,14 @@ def test_remote_task_joins_the_overlay_once_assigned_and_is_load_balanced_while_
     assert harness.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
     assert harness.after(a_member("t2", THERE, desired=TaskState.SHUTDOWN)) == [("192.0.2.2", False)]
     assert harness.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
+
+
+def test_the_path_mtu_reaches_a_node_at_once_and_in_each_new_session() -> None:
+    cluster = Cluster(id="cluster", created_at=NOW, path_mtu=1400)
+    harness = EndpointHarness()
+    assert harness.after(cluster) == [("192.0.2.2", False)]
+    assert harness.known[FRONT].path_mtu == 1400
+    assert EndpointHarness(cluster).known[FRONT].path_mtu == 1400
 
 
 def test_tasks_of_a_down_node_get_no_connections_until_it_returns() -> None:

@@ -10,7 +10,7 @@ import pytest
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
-from stackd.engine.state.model import Row
+from stackd.engine.state.model import Cluster, Row
 from stackd.engine.state.status import Endpoint, NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
@@ -49,6 +49,10 @@ class MeshHarness:
         self._entrances = MeshPorts(self._store.view)
         self._known = merge_mesh_update(NO_MESH, self._entrances.message(HERE))
 
+    @property
+    def path_mtu(self) -> int:
+        return self._known.path_mtu
+
     def _write(self, *rows: Row) -> Any:
         return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
 
@@ -57,6 +61,15 @@ class MeshHarness:
         if rows and (doors := self._entrances.notice(self._write(*rows))):
             self._known = merge_mesh_update(self._known, self._entrances.message(HERE, doors))
         return {str(one): {share.host: share.tasks for share in one.shares} for one in self._known.entrances}
+
+
+def test_the_path_mtu_reaches_the_mesh_at_once_and_in_each_new_session() -> None:
+    cluster = Cluster(id="cluster", created_at=NOW, path_mtu=1400)
+    port = Port(target=80, published=8080)
+    harness = MeshHarness(port)
+    harness.after(cluster)
+    assert harness.path_mtu == 1400
+    assert MeshHarness(port, cluster).path_mtu == 1400
 
 
 def test_mesh_port_routes_to_the_running_tasks_of_all_nodes() -> None:

@@ -9,6 +9,7 @@ from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkServi
 from stackd.net.kernel.vxlan import VxlanEntries
 from stackd.net.overlay.plan import TUNNEL, AddTunnel, BridgeState, InterfaceState, ObservedState, RemovePort, Veth, plan
 from stackd.net.overlay.tunnel import Tunnel, inner_mtu, tunnel_of, vxlan_entries_of
+from stackd.net.overlay.wireguard import payload_mtu
 
 FRONT = NetworkId("front")
 VETH = Veth("sdt1", FRONT, "eth1", ("10.0.0.2/24",))
@@ -44,9 +45,18 @@ def test_network_without_remote_tasks_or_a_vni_needs_no_vxlan_device(network: De
     assert tunnel_of(network) is None
 
 
-@pytest.mark.parametrize(("outer", "version", "inner"), [(1500, 4, 1450), (9000, 6, 8930), (1300, 4, 1280)])
-def test_inner_mtu_subtracts_the_vxlan_overhead_but_stays_at_least_1280(outer: int, version: int, inner: int) -> None:
+@pytest.mark.parametrize(("outer", "version", "inner"), [(1500, 4, 1450), (9000, 6, 8930), (1300, 4, 1250)])
+def test_inner_mtu_subtracts_the_vxlan_overhead(outer: int, version: int, inner: int) -> None:
     assert inner_mtu(outer, version) == inner
+
+
+def test_inner_mtu_stays_at_least_1280_for_tasks_that_use_ipv6() -> None:
+    assert inner_mtu(1300, 4, has_ipv6=True) == 1280
+
+
+@pytest.mark.parametrize(("outer", "payload"), [(9000, 1420), (1500, 1420), (1400, 1312), (1280, 1200)])
+def test_wireguard_payload_leaves_room_for_its_padding(outer: int, payload: int) -> None:
+    assert payload_mtu(outer) == payload
 
 
 def test_overlay_plan_adds_a_needed_vxlan_device_and_removes_an_unneeded_one() -> None:
