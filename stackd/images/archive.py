@@ -158,6 +158,18 @@ class ImageArchive:
             for saved in listing:
                 yield from saved.repo_tags or ()
 
+    def configs(self) -> Iterator[bytes]:
+        """Yield the config of each image that an executor may load, from both listings. Attestations are left out."""
+        paths = []
+        if self.has_docker_manifest:
+            listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
+            paths += [saved.config for saved in listing]
+        if "index.json" in self._members:
+            paths += [f"blobs/sha256/{image_id}" for top in self._indexed_images() for image_id in self._ids(top)]
+        for config in map(self._read, paths):
+            if parse_json(config, Platform, "the image's config").os != "unknown":
+                yield config
+
     def layer_offsets(self) -> Iterator[list[tuple[str, int]]]:
         """Yield the layers of each image in manifest.json, bottom first, each as its diff ID and the offset of its data."""
         if not self.has_docker_manifest:

@@ -20,6 +20,7 @@ from stackd.engine.admit.commands.backups import (
     resume_backups,
     set_backup_target,
 )
+from stackd.engine.admit.commands.builds import record_build, record_build_failure, report_builds, request_builds
 from stackd.engine.admit.commands.ca import create_authority, extend_roots, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.candidates import report_definitions, report_stack_problem
@@ -114,6 +115,8 @@ from stackd.engine.admit.inputs import (
     PutUser,
     RaiseLevel,
     RecordAction,
+    RecordBuild,
+    RecordBuildFailure,
     RecordRestore,
     RecordSpelling,
     RecordTaskAction,
@@ -134,6 +137,7 @@ from stackd.engine.admit.inputs import (
     Reply,
     ReportAgreement,
     ReportBackup,
+    ReportBuilds,
     ReportCandidate,
     ReportCheckpoint,
     ReportClock,
@@ -156,6 +160,7 @@ from stackd.engine.admit.inputs import (
     ReportUpkeep,
     ReportUserCertificate,
     ReportVolumes,
+    RequestBuilds,
     RestartVolumeUsers,
     RestoreStacks,
     ResumeBackups,
@@ -414,6 +419,14 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_login(draft, given)
         case SetImages():
             return set_images(draft, given)
+        case ReportBuilds():
+            return report_builds(draft, given)
+        case RecordBuild():
+            return record_build(draft, given)
+        case RecordBuildFailure():
+            return record_build_failure(draft, given)
+        case RequestBuilds():
+            return request_builds(draft, given)
         case PutCertificates():
             return put_certificates(draft, given)
         case RecordSpelling():

@@ -8,6 +8,7 @@ from functools import lru_cache
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
+from stackd.spec.build_recipe import is_built_name
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import MountType
 
@@ -32,7 +33,7 @@ def evictable_images(view: View) -> list[PushedImage]:
     if view.cluster is None or not view.cluster.pushed_image_retention_ns:
         return []
     newest = {one.name for one in view.cluster.images[-NEWEST_KEPT:]}
-    return [one for one in unneeded_images(view) if one.name not in newest]
+    return [image for image in unneeded_images(view) if image.name not in newest and not is_built_name(image.name)]
 
 
 def room_hint(view: View) -> str:

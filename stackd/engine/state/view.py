@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
+from stackd.engine.state.builds import Build
 from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.manifest import Manifest
@@ -81,6 +82,7 @@ TABLE_OF: dict[type[Row], str] = {
     SignIn: "sign_ins",
     Release: "releases",
     Candidate: "candidates",
+    Build: "builds",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -131,6 +133,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return (f"revision:{row.state}",)
         case Release():
             return (f"releases:{row.stack}",)
+        case Build():
+            return (f"builds:{row.source}",)
         case ServiceOutcome():
             by_state = () if row.state is OutcomeState.CONVERGED else (f"outcome:{row.state}",)
             return by_state if row.rollback is None else (*by_state, "outcome:rolled-back")
@@ -204,6 +208,7 @@ class View:
     sign_ins: Rows[SignIn]
     releases: Rows[Release]
     candidates: Rows[Candidate]
+    builds: Rows[Build]
     index: int
     version: int
     now: Instant

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
@@ -51,7 +52,9 @@ class ImagePushHandlers:
 
         Raises StackdError with image.archive.* for an invalid archive, or the errors of `ContentReplicator.replicate`.
         """
-        upload = await asyncio.to_thread(_read_upload, self._contents.store, request)
+        upload = await asyncio.to_thread(
+            read_upload, self._contents.store, request.content, partial(_names_in, name=request.name)
+        )
         await self._contents.replicate((request.content, *upload.layers))
         images = tuple(
             PushedImage(
@@ -63,9 +66,9 @@ class ImagePushHandlers:
                 renamed=bool(request.name),
                 layout=upload.layout,
             )
-            for name, ids in upload.ids.items()
+            for name, ids in upload.names.ids.items()
         )
-        command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=upload.own_names)
+        command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=upload.names.own_names)
         accepted(await self._writer.submit(command))
         return _images_view(self._writer.view, images)
 
@@ -76,33 +79,38 @@ class ImagePushHandlers:
         return Empty()
 
 
-class _Upload(NamedTuple):
-    """An uploaded `archive` with the `ids` and `own_names` of `_names_in`. `layout` and `layers` are empty if it came whole."""
+class ArchiveNames(NamedTuple):
+    """The image `ids` for each name to register in the cluster, and the `own_names` that the archive itself contains."""
+
+    ids: dict[str, tuple[str, ...]]
+    own_names: tuple[str, ...] = ()
+
+
+class Upload(NamedTuple):
+    """An uploaded `archive` with its `names`. `layout` and `layers` are empty if it came whole."""
 
     archive: StoredContent
-    ids: dict[str, tuple[str, ...]]
-    own_names: tuple[str, ...]
+    names: ArchiveNames
     layout: str = ""
     layers: tuple[str, ...] = ()
 
 
-def _read_upload(store: ContentStore, request: api.PushImagesRequest) -> _Upload:
-    path = store.path(request.content)
+def read_upload(store: ContentStore, content: str, read_names: Callable[[BinaryIO, Path], ArchiveNames]) -> Upload:
+    """Read the archive or layout with the digest `content`. `read_names` gets the archive and a scratch directory."""
+    path = store.path(content)
     layout = read_layout(path)
     if layout is None:
         with open(path, "rb") as whole:
-            return _Upload(StoredContent(request.content, path.stat().st_size), *_names_in(whole, path.parent, request.name))
+            return Upload(StoredContent(content, path.stat().st_size), read_names(whole, path.parent))
     with open_joined(store, layout) as file:
-        ids, own_names = _names_in(file, path.parent, request.name)
+        names = read_names(file, path.parent)
         file.seek(0)
         digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # a readable binary file
-        return _Upload(StoredContent(digest, file.tell()), ids, own_names, request.content, layout.digests)
+        return Upload(StoredContent(digest, file.tell()), names, content, layout.digests)
 
 
-def _names_in(file: BinaryIO, scratch: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[str, ...]]:
-    """Read an uploaded image archive. Return the image IDs for each name to register in the cluster, and the names that the
-    archive itself contains, which differ if the user gave a `name`.
-    """
+def _names_in(file: BinaryIO, scratch: Path, name: str) -> ArchiveNames:
+    """Read the names in an uploaded image archive. A `name` that the user gave is registered instead."""
     from stackd.images.archive import open_archive  # lazy: most managers never need it
 
     with open_archive(file, scratch) as archive:
@@ -112,7 +120,7 @@ def _names_in(file: BinaryIO, scratch: Path, name: str) -> tuple[dict[str, tuple
         raise StackdError(
             "image.archive.bad", "the archive contains no image", hint="create an archive with `docker save NAME -o FILE`"
         )
-    return found, own_names
+    return ArchiveNames(found, own_names)
 
 
 def _images_view(view: View, images: tuple[PushedImage, ...]) -> api.PushedImages:

@@ -14,6 +14,7 @@ from stackd.base.ids import ManifestDigest, SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.outcome.revisions import last_good_revision
+from stackd.engine.state.built_images import expired_built_images
 from stackd.engine.state.model import Cluster, Revision, Service
 from stackd.engine.state.pushed_images import unneeded_images
 from stackd.engine.state.release_history import needed_releases, release_histories
@@ -23,6 +24,7 @@ from stackd.engine.state.view import View
 from stackd.images.reference import kept_name, normalize_image_name
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
+from stackd.spec.build_recipe import is_built_name
 
 DEBOUNCE_SECONDS = 5.0
 INTERVAL_SECONDS = 60.0
@@ -45,7 +47,8 @@ def expired_images(view: View, now: Instant) -> tuple[str, ...]:
     cluster = view.cluster
     if cluster is None or not cluster.pushed_image_retention_ns:
         return ()
-    return tuple(one.name for one in unneeded_images(view) if now - one.pushed_at >= cluster.pushed_image_retention_ns)
+    unneeded = (image for image in unneeded_images(view) if not is_built_name(image.name))
+    return tuple(image.name for image in unneeded if now - image.pushed_at >= cluster.pushed_image_retention_ns)
 
 
 def _versions(service: Service) -> Iterator[SpecDigest]:
@@ -100,6 +103,8 @@ class ImageRetention:
 
     async def reconcile(self) -> None:
         await asyncio.sleep(DEBOUNCE_SECONDS)
-        self._announce(retained_images(self._writer.view))
-        if expired := expired_images(self._writer.view, self._writer.deadline_time()):
+        view = self._writer.view
+        retained = retained_images(view)
+        self._announce(retained)
+        if expired := (*expired_images(view, self._writer.deadline_time()), *expired_built_images(view, set(retained))):
             await self._writer.execute(SetImages(removed=expired, principal=SYSTEM))

@@ -13,6 +13,7 @@ from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import RetryServices, SetStopped
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.builds import Build
 from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Source, SpecRow
@@ -30,6 +31,7 @@ from stackd.engine.state.values import (
     SourceKind,
     UserRole,
 )
+from stackd.spec.build_recipe import BuildRecipe, built_name
 from stackd.spec.digest import spec_digest
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
@@ -80,6 +82,13 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     )
     yield inputs.AddRecoveryKey, {"key": FileKey(recipient="age3", sealed=b"k", created_at=START)}
     yield inputs.ApproveSource, {"name": "main", "commit": "abc"}
+    recipe = BuildRecipe(context="", dockerfile="Dockerfile")
+    build = Build(source="main", stack="shop", inputs="1", commit="abc", services=("web",), recipe=recipe)
+    cluster.submit(inputs.ReportBuilds(source="main", builds=(build,)))
+    yield inputs.RecordBuildFailure, {"build": build.key, "attempt": 0, "error": "exit code 1"}
+    yield inputs.RequestBuilds, {"source": "main", "stacks": ("shop",)}
+    image = PushedImage(name=built_name("shop", "1"), content="c", size_bytes=1, pushed_at=START)
+    yield inputs.RecordBuild, {"build": build.key, "image": image}
     yield inputs.SuspendSource, {"name": "main"}
     yield inputs.SuspendSource, {"name": "main", "resume": True}
     hold = StackHold(stack="shop", definition="bad", release=1, commit="abc", at=START, principal=TEST_USER)

@@ -11,6 +11,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
 from stackd.engine.state.tag_lookups import ReportTagLookups
+from stackd.engine.state.values import UserRole
+from stackd.spec.build_recipe import BUILT_IMAGES, is_built_name
 
 LOGINS_MAX = 64
 """Maximum number of registry logins. They are stored in the cluster record, which is always rewritten as a whole."""
@@ -44,10 +46,21 @@ def set_images(draft: Draft, given: SetImages) -> Applied:
     """Update the cluster's list of images that users pushed to it directly: add or replace the given images, and delete the
     removed ones.
     """
+    for name in (*(image.name for image in given.images), *given.archive_names):
+        if is_built_name(name):
+            message = f'cannot push "{name}": names that start with {BUILT_IMAGES} are for the builds of sources'
+            raise Refusal("image.name.reserved", message, "give the image another name, or run `stackd sync SOURCE --build`")
+    if given.role is not UserRole.ADMIN and (built := next(filter(is_built_name, given.removed), "")):
+        message = f'cannot remove "{built}": only an admin may remove the image of a build'
+        raise Refusal("image.name.reserved", message, "leave it: stackd removes it once no release needs it")
+    return store_images(draft, limited_push(draft, given))
+
+
+def store_images(draft: Draft, given: SetImages) -> Applied:
+    """Add, replace and delete pushed images, once the sender's right to their names has been checked."""
     present = draft.cluster
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
-    given = limited_push(draft, given)
     known = {one.name for one in present.images}
     for name in given.removed:
         if name not in known:

@@ -34,12 +34,14 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.builds import Build
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import resumed, retrying, without_hold_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.source_builds import builds_of
 from stackd.engine.state.stack_groups import groups_after_push
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
@@ -182,6 +184,8 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
     draft.delete(Source, source.name)
     forget_candidates(draft, source.name)
+    for build in builds_of(draft, source.name):
+        draft.delete(Build, build.key)
     unbind_removed(draft)
     _release_entries(draft)
     draft.delete(SourceStatus, source.name)

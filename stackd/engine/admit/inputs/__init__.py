@@ -10,6 +10,7 @@ Import the inputs from this package, which exports those of all its modules.
 
 from stackd.engine.admit.inputs.audit import *
 from stackd.engine.admit.inputs.backups import *
+from stackd.engine.admit.inputs.builds import *
 from stackd.engine.admit.inputs.canary import *
 from stackd.engine.admit.inputs.certificates import *
 from stackd.engine.admit.inputs.cluster import *

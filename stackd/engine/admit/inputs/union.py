@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
 from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
+from stackd.engine.admit.inputs.builds import RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds
 from stackd.engine.admit.inputs.canary import JudgeCanary
 from stackd.engine.admit.inputs.certificates import (
     CreateAuthority,
@@ -149,6 +150,10 @@ Input = (
     | ChangeEnvironmentKey
     | SetLogin
     | SetImages
+    | ReportBuilds
+    | RecordBuild
+    | RecordBuildFailure
+    | RequestBuilds
     | RecordSpelling
     | PutUser
     | RemoveUser
@@ -184,6 +189,7 @@ OBSERVATIONS = (
     RegisterNode,
     ReportManagers,
     ReportSource,
+    ReportBuilds,
     ReportNotifications,
     ReportTagLookups,
     ReportAgreement,
@@ -209,5 +215,15 @@ OBSERVATIONS = (
 )
 """Input types that report observed state, as opposed to commands that request a change."""
 
-CommandWithRole = DeployRevision | SetSpec | CreateService | CreateFile | UpdateFile | CreateNetwork | SetImages
+CommandWithRole = (
+    DeployRevision
+    | SetSpec
+    | CreateService
+    | CreateFile
+    | UpdateFile
+    | CreateNetwork
+    | SetImages
+    | RecordBuild
+    | RecordBuildFailure
+)
 """Commands whose `role` is the one in their sender's certificate. In other inputs, `role` belongs to a node, token or user."""

@@ -25,6 +25,7 @@ from stackd.engine.admit.inputs import (
     Input,
     PutSource,
     PutUser,
+    RecordBuild,
     RemoveUser,
     RotateRoot,
     SetImages,
@@ -117,6 +118,8 @@ def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Appl
             effects.network(given.spec)
         case SetImages():
             effects.images((*(one.name for one in given.images), *given.removed, *given.archive_names))
+        case RecordBuild():
+            effects.images(_replaced_images(view, given.build))
     refusal = None if rights.is_unrestricted() else source_secret_refusal(view, given)
     applied = apply()
     if applied.changed:
@@ -124,6 +127,16 @@ def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Appl
             raise refusal
         rights.check()
     return applied
+
+
+def _replaced_images(view: View, key: str) -> Iterator[str]:
+    """Yield the images that the services of a build run now."""
+    if (build := view.builds.get(key)) is None:
+        return
+    for name in build.services:
+        service = view.service_named(view.full_service_name(build.stack, name))
+        if service is not None and (row := view.specs.get(service.submitted.spec)) is not None:
+            yield row.spec.container.image
 
 
 def check_volume_change(view: View, principal: Principal, role: UserRole, volume: str, verb: str = "restore") -> None:

@@ -31,9 +31,10 @@ from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import ENTRY_LABEL, Service
 from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.routes import ingress_ports
-from stackd.engine.state.values import NodeState
+from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
 from stackd.spec import shorthand
+from stackd.spec.build_recipe import is_built_name, unbuilt_inputs
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.stack import NetworkSpec, ServiceSettings, TaskSpec
@@ -50,6 +51,8 @@ from stackd.spec.validation import (
 def validate(view: View, given: Input) -> None:
     """Raise Refusal if a command has a name, number or text that must not be stored."""
     _check_storable(given)
+    if isinstance(given, DeployRevision) and given.principal != SYSTEM:
+        _check_built_images(view, given)
     match given:
         case DeployRevision() if not given.is_rollback:  # a revert restores what was accepted before
             for stack in given.stacks:
@@ -118,6 +121,22 @@ def _check_stack(view: View, stack: StackManifest) -> None:
         if present is None:
             _check_name("service", one.name)
         _check_staged(view, name, one.spec, one.settings, present)
+
+
+def _check_built_images(view: View, given: DeployRevision) -> None:
+    """Raise Refusal if a service would begin to run a built image that the cluster has removed. Nothing builds it again."""
+    stored = {image.name for image in view.cluster.images} if view.cluster is not None else set()
+    for stack in given.stacks:
+        for service in stack.services:
+            row = view.specs.get(service.spec)
+            image = row.spec.container.image if row is not None else ""
+            if not is_built_name(image) or unbuilt_inputs(image) or image in stored:
+                continue
+            name = view.full_service_name(stack.name, service.name)
+            present = view.service_named(name)
+            if present is None or present.submitted.spec != service.spec:
+                message = f"cannot deploy {name}: the cluster no longer has its built image {image}"
+                raise Refusal("build.image.gone", message, "return to that code with `git revert`, which builds it again")
 
 
 def _check_staged(view: View, name: str, digest: SpecDigest, settings: ServiceSettings, present: Service | None) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.engine.state.builds import Build
 from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.model.cluster import CertificateAuthority, Cluster, Node, User
@@ -49,5 +50,6 @@ Row = (
     | SignIn
     | Candidate
     | Release
+    | Build
 )
 """Union of all stored record types."""

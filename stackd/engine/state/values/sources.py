@@ -11,6 +11,9 @@ from stackd.base.time import Instant
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.engine.state.values.principals import Principal
 
+BUILDS_LEVEL = 9
+"""Minimum feature level at which a source's commits wait for their builds."""
+
 
 class SourceKind(enum.StrEnum):
     DIRECTORY = "directory"
@@ -68,10 +71,12 @@ class WaitReason(enum.StrEnum):
     WINDOW = "window"
     IMAGE = "image"
     PROMOTION = "promotion"
+    BUILD = "build"
 
 
 members_since(TAG_LOOKUPS_LEVEL, WaitReason.IMAGE)
 members_since(8, WaitReason.PROMOTION)
+members_since(BUILDS_LEVEL, WaitReason.BUILD)
 
 
 class TrialState(enum.StrEnum):
@@ -87,6 +92,7 @@ class TrialState(enum.StrEnum):
 
 
 _AwaitedImage = Annotated[str, since(TAG_LOOKUPS_LEVEL)]  # inside `Wait`, its field hides `since`
+_AwaitedBuild = Annotated[str, since(BUILDS_LEVEL)]
 
 
 class Wait(Record):
@@ -113,12 +119,16 @@ class Wait(Record):
     """With `trial`, what keeps the stack from being promoted."""
     group: Annotated[str, since(9)] = ""
     """The same for the stacks that go together (`stack_groups`)."""
+    build: _AwaitedBuild = ""
+    """The key of the build that it waits for. `image` then stands for its image, and `why` names its services."""
 
     @property
     def awaited(self) -> str:
         """Return the words that complete "is waiting for"."""
         if self.reason is WaitReason.PROMOTION:
             return f"its promotion ({self.why})"
+        if self.reason is WaitReason.BUILD:
+            return f"the build of {self.why}"
         return {WaitReason.APPROVAL: "approval", WaitReason.WINDOW: "its deployment window"}.get(
             self.reason, f"the image {self.image}"
         )

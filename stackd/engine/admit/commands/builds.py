@@ -1,0 +1,192 @@
+"""Admission of the builds that git sources need, and of their images and failures (design/074)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from stackd.base.time import Instant
+from stackd.engine.admit.commands.registries import store_images
+from stackd.engine.admit.inputs import Applied, RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds, SetImages
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.builds import Build, BuildState, BuiltImage
+from stackd.engine.state.built_images import available_images, usable_images
+from stackd.engine.state.candidates import candidate_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.limited_access import limit_of
+from stackd.engine.state.model import Source
+from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.values import BUILDS_LEVEL, PrincipalKind, UserRole
+from stackd.engine.state.view import View
+
+EARLIER_BUILDS_KEPT = 60
+"""Number of builds that a stack keeps beyond those of its newest commit. A promotion may be about 50 commits behind."""
+
+IMAGES_PER_BUILD = 4
+"""Number of images that a build remembers, so that a promotion finds the one which ran before a rebuild."""
+
+LAST_LINES = 20
+LINE_LENGTH = 300
+
+
+def report_builds(draft: Draft, given: ReportBuilds) -> Applied:
+    """Store the builds of a source's newest commit."""
+    source = draft.sources.get(given.source)
+    if source is None or draft.level < BUILDS_LEVEL:
+        return Applied(changed=False)
+    known = {build.key: build for build in builds_of(draft, source.name)}
+    rows = builds_after(draft, source, given.builds)
+    for key in sorted(known.keys() - rows.keys()):
+        draft.delete(Build, key)
+    for build in rows.values():
+        if build != known.get(build.key):
+            draft.put(build)
+    return Applied(changed=rows != known)
+
+
+def builds_after(view: View, source: Source, needed: Iterable[Build]) -> dict[str, Build]:
+    """Return a source's builds by key, once its newest commit has the `needed` ones. Others stay if they have an image."""
+    available = available_images(view)
+    known = {build.key: build for build in builds_of(view, source.name)}
+    rows = {}
+    for asked in needed:
+        before = known.get(asked.key)
+        images = usable_images(source, before, available) if before is not None else ()
+        rows[asked.key] = _as_asked(asked, before, images, view.now)
+    earlier: dict[str, list[Build]] = defaultdict(list)
+    for build in known.values():
+        if build.key not in rows and usable_images(source, build, available):
+            earlier[build.stack].append(replace(_settled(build), is_current=False))
+    for builds in earlier.values():
+        rows |= {build.key: build for build in builds[-EARLIER_BUILDS_KEPT:]}
+    return rows
+
+
+def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...], now: Instant) -> Build:
+    """Return the record of a build that the newest commit needs. `images` are those of `before` that may still run."""
+    if before is None or before.recipe.platform != asked.recipe.platform:
+        return replace(asked, requested_at=now)
+    build = replace(
+        before, services=asked.services, needs_approval=asked.needs_approval, is_promoted=asked.is_promoted, images=images
+    )
+    if not before.is_current:
+        build = replace(build, is_current=True, requested_at=now)
+    if asked.is_promoted:
+        return _with_image(build, asked.images[-1])
+    has_given_up = before.state is BuildState.FAILED and before.commit != asked.commit
+    if images and (before.state is BuildState.BUILT or has_given_up):
+        return _settled(build)  # a failed rebuild doesn't hold up the next commit
+    if before.state is BuildState.BUILT:
+        build = replace(build, state=BuildState.WANTED, attempt=before.attempt + 1, requested_at=now)
+    return replace(build, commit=asked.commit)
+
+
+def _settled(build: Build) -> Build:
+    return replace(build, state=BuildState.BUILT, error="", last_lines=())
+
+
+def _with_image(build: Build, image: BuiltImage) -> Build:
+    others = (known for known in build.images if known.name != image.name)
+    return replace(_settled(build), images=(*others, image)[-IMAGES_PER_BUILD:])
+
+
+def record_build(draft: Draft, given: RecordBuild) -> Applied:
+    """Store a build's image. Of two that were built at the same time, the first stays."""
+    source, build = build_for_result(draft, given)
+    if build.state is BuildState.BUILT and not given.replaces:
+        return Applied(changed=False)
+    name = given.image.name
+    if name not in available_images(draft):
+        store_images(draft, SetImages(principal=given.principal, images=(given.image,)))
+    is_new = not build.images or build.images[-1].name != name
+    is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
+    draft.put(_with_image(build, BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted)))
+    is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
+    if is_new and not is_from_approved_commit:
+        _withdraw_approval(draft, source, build)
+    message = f"image {name} built for commit {_newest_commit(draft, build)[:12]} of source {source.name}"
+    draft.event("build.recorded", build.subject, message, stack=build.stack, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def _withdraw_approval(draft: Draft, source: Source, build: Build) -> None:
+    """Make a stack wait for another approval, because its approver can't have seen the new image."""
+    if not (source.needs_approval or build.needs_approval):
+        return
+    commit = _newest_commit(draft, build)
+    updated = source
+    if source.approval is not None and source.approval.commit in (commit, build.commit):
+        updated = replace(updated, approval=None)
+    if source.approved_content is not None and source.approved_content.commit in (commit, build.commit):
+        updated = replace(updated, approved_content=None)
+    if updated != source:
+        draft.put(updated)
+    candidate = draft.candidates.get(candidate_key(source.name, build.stack.removesuffix(source.suffix)))
+    if candidate is not None and candidate.approval is not None:
+        draft.put(replace(candidate, approval=None))
+
+
+def _newest_commit(view: View, build: Build) -> str:
+    status = view.source_statuses.get(build.source)
+    return status.seen if status is not None and status.seen else build.commit
+
+
+def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
+    """Store why a build has failed, unless it has succeeded or was asked for again since."""
+    _, build = build_for_result(draft, given)
+    if build.state is BuildState.BUILT or build.attempt != given.attempt:
+        return Applied(changed=False)
+    error = given.error[:LINE_LENGTH]
+    last_lines = tuple(line[:LINE_LENGTH] for line in given.last_lines[-LAST_LINES:])
+    draft.put(replace(build, state=BuildState.FAILED, error=error, last_lines=last_lines))
+    draft.event("build.failed", build.subject, error, stack=build.stack, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def build_for_result(view: View, given: RecordBuild | RecordBuildFailure) -> tuple[Source, Build]:
+    """Return the build that a result is for, and its source. Raises Refusal if the sender may not report it."""
+    build = view.builds.get(given.build)
+    source = view.sources.get(build.source) if build is not None else None
+    if build is None or source is None or not build.is_current:
+        message = "cannot record the build: its source has moved to a commit that doesn't need it"
+        raise Refusal("build.unwanted", message, "run the command again to build the new commit")
+    limit = limit_of(view, given.principal)
+    if limit is not None and not limit.covers(build.stack):
+        raise Refusal("policy.limit", f"cannot record the build: {given.principal.name} is limited to the stacks {limit}")
+    check_may_build(source, given.role)
+    _check_not_promoted(source, build)
+    return source, build
+
+
+def check_may_build(source: Source, role: UserRole) -> None:
+    """Raise Refusal if a source doesn't accept the images of users with this role."""
+    if source.signers and role is not UserRole.ADMIN:
+        message = f"cannot build for source {source.name}: it requires signatures, so only admins and its builder may"
+        raise Refusal("build.untrusted", message, f"ask an admin to run `stackd sync {source.name} --build`")
+
+
+def _check_not_promoted(source: Source, build: Build) -> None:
+    if build.is_promoted:
+        message = f"cannot build {build.subject}: it gets the image that ran in source {source.after}"
+        raise Refusal("build.promoted", message, f"run `stackd sync {source.after} --rebuild`")
+
+
+def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
+    """Ask for another attempt of the failed builds of some stacks or, for a rebuild, also of those that have an image."""
+    source = draft.sources.get(given.source)
+    if source is None:
+        raise Refusal("source.not_found", f'no source named "{given.source}"', "run `stackd source ls` to list the sources")
+    states = (BuildState.FAILED, BuildState.BUILT) if given.is_rebuild else (BuildState.FAILED,)
+    current = (build for build in builds_of(draft, source.name) if build.is_current)
+    chosen = [build for build in current if build.stack in given.stacks and build.state in states]
+    own = [build for build in chosen if not build.is_promoted]
+    if chosen and not own:
+        _check_not_promoted(source, chosen[0])
+    for build in own:
+        wanted = replace(build, state=BuildState.WANTED, error="", last_lines=(), commit=_newest_commit(draft, build))
+        draft.put(replace(wanted, attempt=build.attempt + 1, requested_at=draft.now))
+        message = "rebuild requested" if wanted.is_rebuild else "the failed build is tried again"
+        draft.event("build.requested", build.subject, message, stack=build.stack, principal=given.principal)
+    return Applied(changed=bool(own), version=draft.next_version)

@@ -1,0 +1,52 @@
+"""The commands and reports about the builds of git sources."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.records import Record
+from stackd.engine.state.builds import Build
+from stackd.engine.state.values import BUILDS_LEVEL, Principal, PushedImage, UserRole
+
+
+class ReportBuilds(Record):
+    """Report of the builds that a source's newest commit needs. One that `is_promoted` brings its image."""
+
+    source: str
+    builds: tuple[Build, ...]
+
+
+class RecordBuild(Record):
+    """Command to store the `image` of the build with the key `build`. Only with `replaces` does it take another's place."""
+
+    needs_level: ClassVar[int] = BUILDS_LEVEL
+
+    build: str
+    image: PushedImage
+    principal: Principal
+    role: UserRole = UserRole.ADMIN
+    replaces: bool = False
+
+
+class RecordBuildFailure(Record):
+    """Command to store that an `attempt` of the build with the key `build` has failed, with the end of its output."""
+
+    needs_level: ClassVar[int] = BUILDS_LEVEL
+
+    build: str
+    attempt: int
+    error: str
+    principal: Principal
+    role: UserRole = UserRole.ADMIN
+    last_lines: tuple[str, ...] = ()
+
+
+class RequestBuilds(Record):
+    """Command to try the failed builds of `stacks` again. With `is_rebuild`, those that have an image are repeated too."""
+
+    needs_level: ClassVar[int] = BUILDS_LEVEL
+
+    source: str
+    stacks: tuple[str, ...]
+    principal: Principal
+    is_rebuild: bool = False

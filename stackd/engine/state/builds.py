@@ -1,0 +1,74 @@
+"""The builds that the commits of git sources ask for, and their images (design/074). No I/O."""
+
+from __future__ import annotations
+
+import enum
+from typing import ClassVar
+
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.values import BUILDS_LEVEL, Principal
+from stackd.spec.build_recipe import BuildRecipe
+
+
+class BuildState(enum.StrEnum):
+    WANTED = "wanted"
+    BUILT = "built"
+    FAILED = "failed"
+
+
+class BuiltImage(Record):
+    """A pushed image that was recorded for a build. `is_trusted` means that it came from an admin or a builder."""
+
+    name: str
+    by: Principal
+    at: Instant
+    is_trusted: bool = False
+
+
+class Build(Record, tag="build"):
+    """One image that `services` of a stack need. `inputs` is the hash of its context's files, its Dockerfile and its options.
+
+    - `commit`: a commit that has those files. Until the image exists, it is the source's newest.
+    - `is_current`: the source's newest commit needs it. Otherwise it is kept for a revert or promotion, as long as its image.
+    - `needs_approval`: the stack's settings require approvals.
+    - `is_promoted`: its image is the one that ran in the source which this one follows.
+    - `attempt`: the number of retries and rebuilds, so that a builder's late failure is not taken for theirs.
+    - `images`: its image, after those that a rebuild has replaced.
+    """
+
+    needs_level: ClassVar[int] = BUILDS_LEVEL
+
+    source: str
+    stack: str
+    inputs: str
+    commit: str
+    services: tuple[str, ...]
+    recipe: BuildRecipe
+    state: BuildState = BuildState.WANTED
+    is_current: bool = True
+    needs_approval: bool = False
+    is_promoted: bool = False
+    attempt: int = 0
+    requested_at: Instant = Instant(0)
+    images: tuple[BuiltImage, ...] = ()
+    error: str = ""
+    last_lines: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> str:
+        return build_key(self.source, self.stack, self.inputs)
+
+    @property
+    def is_rebuild(self) -> bool:
+        """Return True if a user has asked for a new image from the same inputs, so that no cache may be used."""
+        return self.state is not BuildState.BUILT and bool(self.images)
+
+    @property
+    def subject(self) -> str:
+        """Return the full names of its services."""
+        return ", ".join(f"{self.stack}_{service}" for service in self.services)
+
+
+def build_key(source: str, stack: str, inputs: str) -> str:
+    return f"{source}/{stack}/{inputs}"

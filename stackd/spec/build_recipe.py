@@ -1,0 +1,74 @@
+"""What a git source builds an image from, and the names that such images get (design/074). No I/O."""
+
+from __future__ import annotations
+
+import re
+
+from stackd.base.records import Pairs, Record
+from stackd.spec.document import BuildDocument
+
+BUILT_IMAGES = "stackd.internal/"
+"""The start of each built image's name. No public registry has it, and no user can push to it."""
+
+DIGITS = 32
+"""Length of the hashes that identify a build's inputs and an image's content. An approval relies on both."""
+
+_UNBUILT = "unbuilt-"
+
+_WITHOUT_EFFECT = frozenset({"tags", "cache_to"})
+"""Keys of `build` that don't change the image."""
+
+
+class BuildRecipe(Record):
+    """The options of one build. `context` and `dockerfile` start at the top of the repository."""
+
+    context: str
+    dockerfile: str
+    args: Pairs = ()
+    labels: Pairs = ()
+    extra_hosts: tuple[str, ...] = ()
+    network: str = ""
+    target: str = ""
+    platform: str = ""
+
+    def as_document(self) -> BuildDocument:
+        """Return the options as a `build` section without paths."""
+        return BuildDocument(
+            args=dict(self.args),
+            labels=dict(self.labels),
+            extra_hosts=self.extra_hosts,
+            network=self.network,
+            target=self.target,
+        )
+
+
+def unsupported_keys(build: BuildDocument) -> list[str]:
+    """Return the keys of a `build` section with which stackd can't build."""
+    return sorted(set(build.other_keys) - _WITHOUT_EFFECT)
+
+
+def built_name(stack: str, content: str) -> str:
+    """Return the name of a stack's built image, from the hash of its content."""
+    return f"{BUILT_IMAGES}{_name_part(stack)}:{content[:DIGITS]}"
+
+
+def unbuilt_name(stack: str, inputs: str) -> str:
+    """Return the name that stands for the image of a build until it exists. It is never deployed."""
+    return f"{BUILT_IMAGES}{_name_part(stack)}:{_UNBUILT}{inputs}"
+
+
+def is_built_name(image: str) -> bool:
+    """Return True if an image comes from a source's build, or stands for one."""
+    return image.startswith(BUILT_IMAGES)
+
+
+def unbuilt_inputs(image: str) -> str:
+    """Return the hash of the inputs that an `unbuilt_name` stands for, or "" for any other image."""
+    if not is_built_name(image):
+        return ""
+    return image.partition(f":{_UNBUILT}")[2]
+
+
+def _name_part(stack: str) -> str:
+    """Return a stack's name in the form that an image's name allows."""
+    return re.sub("[^a-z0-9]+", "-", stack.lower()).strip("-")
