@@ -14,7 +14,7 @@ import msgspec
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import HISTORY, INSPECT, WHO, HistoryRequest, NameRequest
-from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
+from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
@@ -82,6 +82,7 @@ class DashboardApp:
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
             Route("GET", "/{home}/usage", self._usage),
+            Route("GET", "/{home}/host-usage", self._host_usage),
             Route("GET", "/{home}/why", self._why),
             Route("GET", "/{home}/history", self._history),
             Route("GET", "/{home}/releases", self._releases),
@@ -159,6 +160,10 @@ class DashboardApp:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters
         asked = StatsHistoryRequest(stack=given.get("stack", ""), service=given.get("service", ""))
         return await _call_as_json(session, STATS_HISTORY, asked)
+
+    async def _host_usage(self, request: Request, home: str) -> Response:
+        session = self._signin.authenticate(request.head, home)
+        return await _call_as_json(session, HOST_STATS, Empty())
 
     async def _why(self, request: Request, home: str) -> Response:
         """Return the result of `stackd why` for a service or task, as JSON."""

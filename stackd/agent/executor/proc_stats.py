@@ -48,7 +48,7 @@ class ResourceUsage:
 
 def proportional_memory(process: Path, _resident: int = 0) -> int:
     """Return the proportional set size (PSS) of a process in bytes."""
-    return _sizes(process / "smaps_rollup").get("Pss", 0)
+    return read_sizes(process / "smaps_rollup").get("Pss", 0)
 
 
 class ProcessTable:
@@ -140,10 +140,10 @@ def usage_of(pid: int, proc: Path = PROC) -> ResourceUsage:
 
 
 def memory_of_host(proc: Path = PROC) -> int:
-    return _sizes(proc / "meminfo").get("MemTotal", 0)
+    return read_sizes(proc / "meminfo").get("MemTotal", 0)
 
 
-def _sizes(file: Path) -> dict[str, int]:
+def read_sizes(file: Path) -> dict[str, int]:
     """Parse lines such as `MemTotal: 24614348 kB` into sizes in bytes."""
     rows = (line.split() for line in read_kernel_file(file).splitlines())
     return {row[0].rstrip(":"): int(row[1]) * 1024 for row in rows if row[-1:] == ["kB"]}

@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from stackd.agent.executor.base import Executor
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.api.agent.messages import (
+    HOST_USAGE,
     LOCAL_IMAGES,
     NETWORK_STATUS,
     PREFETCH,
@@ -26,7 +28,7 @@ from stackd.api.agent.messages import (
     SwarmMigrationResponse,
 )
 from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
-from stackd.api.agent.usage import UsageReport, UsageRequest
+from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
 from stackd.base.errors import StackdError
 from stackd.spec.stack import ContainerSpec
 
@@ -50,6 +52,10 @@ class QueryHandlers:
     @USAGE.handler
     async def usage(self, _request: UsageRequest) -> UsageReport:
         return await self._usage.report(self._tasks.statuses().values())
+
+    @HOST_USAGE.handler
+    async def host_usage(self, _request: HostUsageRequest) -> HostUsageReport:
+        return await measure_host()
 
     @NETWORK_STATUS.handler
     async def network_status(self, _request: NetworkStatusRequest) -> NetworkReport:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
 from stackd.api.agent.query import Query, QueryRequest, QueryResponse
-from stackd.api.agent.usage import UsageReport, UsageRequest
+from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
 from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE, SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
@@ -484,6 +484,7 @@ class LocalImagesReport(QueryResponse, tag="local-images-found"):
 LOCAL_IMAGES = Query(LocalImagesRequest, LocalImagesReport, features=(LEVEL_9_SPECS,))
 PREFETCH = Query(PrefetchRequest, PrefetchResponse, features=(LEVEL_7_SPECS,))
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))
+HOST_USAGE = Query(HostUsageRequest, HostUsageReport, features=(LEVEL_9_SPECS,))
 NETWORK_STATUS = Query(NetworkStatusRequest, NetworkReport, features=(LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE))
 SWARM_STEP = Query(SwarmMigrationRequest, SwarmMigrationResponse, features=(SWARM_MIGRATION_FEATURE,))
 

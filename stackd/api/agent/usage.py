@@ -1,4 +1,4 @@
-"""Messages by which a manager reads the resource usage of a node's tasks."""
+"""Messages by which a manager reads the resource usage of a node's tasks and host."""
 
 from __future__ import annotations
 
@@ -29,3 +29,14 @@ class UsageReport(QueryResponse, tag="usage-report"):
 
     at_ns: int
     tasks: tuple[TaskCounters, ...]
+
+
+class HostUsageRequest(QueryRequest, tag="host-usage-request"):
+    """Request to measure the usage of a node's whole host, which takes a second."""
+
+
+class HostUsageReport(QueryResponse, tag="host-usage-report"):
+    """The share of the time of all CPUs that wasn't idle, and the memory that isn't available. None means unknown."""
+
+    busy_share: float | None = None
+    used_memory_bytes: int | None = None

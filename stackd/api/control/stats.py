@@ -1,8 +1,8 @@
-"""RPCs for the resource usage of services: now, and over the last hour. They change nothing, and write no events."""
+"""RPCs for the resource usage of services and hosts. They change nothing, and write no events."""
 
 from __future__ import annotations
 
-from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
@@ -86,10 +86,25 @@ class StatsHistory(Message, frozen=True, kw_only=True):
     points: tuple[UsagePoint, ...]
 
 
+class HostStats(View, frozen=True, kw_only=True):
+    """The usage of a node's host by all programs. A `busy_share` of 1 means that no CPU was idle. None means unknown."""
+
+    node_id: str
+    busy_share: float | None
+    used_memory_bytes: int | None
+
+
+class HostStatsList(Message, frozen=True, kw_only=True):
+    """The hosts that could be measured."""
+
+    items: tuple[HostStats, ...]
+
+
 _SERVICES = Scope(lambda request: Targets(services=request.services), filtered=True)
 _STACK = Scope(lambda request: Targets(stacks=(request.stack,)))
 
 STATS = Unary("Control.Stats", StatsRequest, Stats, needs=UserRole.VIEWER, scope=_SERVICES)
 STATS_HISTORY = Unary("Control.StatsHistory", StatsHistoryRequest, StatsHistory, needs=UserRole.VIEWER, scope=_STACK)
+HOST_STATS = Unary("Control.HostStats", Empty, HostStatsList, needs=UserRole.VIEWER)
 
 STATS_METHODS = methods_in(globals())

@@ -1,4 +1,4 @@
-"""Handlers for the resource usage of services."""
+"""Handlers for the resource usage of services and hosts."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import math
 from collections.abc import Mapping, Sequence
 
 from stackd.api.control.stats import (
+    HOST_STATS,
     STATS,
     STATS_HISTORY,
+    HostStatsList,
     ServiceUsage,
     Stats,
     StatsHistory,
@@ -18,7 +20,7 @@ from stackd.api.control.stats import (
     UnmeasuredTask,
     UsagePoint,
 )
-from stackd.api.rpc.method import Caller
+from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, TaskId
@@ -82,6 +84,10 @@ class StatsHandlers:
             memory_limit_bytes=sum(limits) if all(limits) else 0,
             restarts=history.recent_restarts if history is not None else 0,
         )
+
+    @handles(HOST_STATS)
+    async def hosts(self, request: Empty, caller: Caller) -> HostStatsList:
+        return HostStatsList(items=await self._monitor.hosts.current())
 
     @handles(STATS_HISTORY)
     async def history(self, request: StatsHistoryRequest, caller: Caller) -> StatsHistory:

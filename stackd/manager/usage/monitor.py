@@ -20,6 +20,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.usage.history import Point, ServiceHistory, TaskSample, add_points
+from stackd.manager.usage.hosts import HostUsage
 
 INTERVAL_SECONDS = 15
 HISTORY_POINTS = HOUR // SECOND // INTERVAL_SECONDS
@@ -42,6 +43,7 @@ class UsageMonitor:
 
     def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
         self.services: defaultdict[ServiceId, ServiceHistory] = defaultdict(ServiceHistory)
+        self.hosts = HostUsage(writer, session_of)
         self.controller = Controller("usage", self.poll, interval_seconds=INTERVAL_SECONDS, delay_seconds=MEASURE_SECONDS)
         self._writer = writer
         self._session_of = session_of

@@ -2,7 +2,8 @@
 
 import json
 
-from stackd.api.control.stats import STATS, StatsRequest
+from stackd.api.control.stats import HOST_STATS, STATS, StatsRequest
+from stackd.api.rpc.method import Empty
 
 STACK = """
 x-stackd: {executor: auto}
@@ -70,4 +71,8 @@ def test_stats_show_the_largest_service_first_and_write_no_events(node):
     busy, idle = node.cli("stats", "-o", "json").json()["items"]
     assert (busy["service"], busy["memory_limit_bytes"], busy["threads"] > 0) == ("work_busy", 200 << 20, True)
     assert (idle["service"], idle["tasks"], 0 < idle["memory_bytes"] < 50_000_000) == ("work_idle", 1, True)
+    with node.client() as client:
+        (host,) = client.call(HOST_STATS, Empty()).items
+    assert host.busy_share > 0
+    assert host.used_memory_bytes > busy["memory_bytes"]
     assert [event for event in node.events() if "usage" in event.message or "exec" in event.kind] == []

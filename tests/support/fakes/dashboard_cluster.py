@@ -13,7 +13,7 @@ from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.releases import RELEASES, ReleaseList
 from stackd.api.control.service import HISTORY, LOGS, SCALE, WHO, LogsRequest, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
-from stackd.api.control.stats import STATS_HISTORY, StatsHistory
+from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, HostStatsList, StatsHistory
 from stackd.api.control.urls import URLS
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
@@ -67,6 +67,7 @@ class DashboardServer:
         self.plan: Any = None
         """The plan of any commit."""
         self.usage = ()
+        self.hosts = ()
         """The points of any service's usage history."""
         self.approvals: list[Any] = []
         self._role = role
@@ -130,6 +131,10 @@ class DashboardServer:
     @handles(STATS_HISTORY)
     async def stats_history(self, request, caller):
         return StatsHistory(points=self.usage)
+
+    @handles(HOST_STATS)
+    async def host_stats(self, request, caller):
+        return HostStatsList(items=self.hosts)
 
     @handles(SCALE)
     async def scale(self, request: ScaleRequest, caller: Caller) -> ServiceView:

@@ -1,20 +1,25 @@
-// The Nodes view: each node's tasks, reservations and disks. Hovering over a service highlights its tasks on all nodes.
+// The Nodes view: each node's tasks, and its host's CPU, memory and disks. Hovering over a service highlights its tasks on all nodes.
 
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
 import { lossButton } from './forecasts.js';
 import { problemSection } from './problems.js';
+import { polled } from './requests.js';
 import { problems, slotsByService, state, tasksByNode } from './store.js';
 import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
 
+const USAGE_REFRESH_MS = 5000;
+
 export function nodesView(ui) {
+  const measured = polled(ui, 'host-usage', USAGE_REFRESH_MS);
+  const usage = new Map((measured?.items ?? []).map((host) => [host.node_id, host]));
   const nodes = [...state.nodes.values()].sort((a, b) => (a.hostname < b.hostname ? -1 : 1));
   return [
     h(
       'header.title',
       { key: 'title' },
       h('h1', {}, plural(nodes.length, 'node')),
-      h('p.muted', {}, 'CPU and memory show what tasks have reserved, not what they use.'),
+      h('p.muted', {}, measured?.error ? `CPU and memory usage is unknown: ${measured.error}` : 'Usage includes the programs that are not tasks.'),
     ),
     problemSection((problem) => nodes.some((node) => node.hostname === problem.subject)),
     waiting(tasksByNode.get('') ?? []),
@@ -23,7 +28,8 @@ export function nodesView(ui) {
       { key: 'nodes' },
       nodes.map((node) => {
         const tasks = tasksByNode.get(node.hostname) ?? [];
-        return memo('node ' + node.id, [node, tasks, ui.highlighted], () => nodeCard(ui, node, tasks));
+        const host = usage.get(node.id);
+        return memo('node ' + node.id, [node, tasks, host, ui.highlighted], () => nodeCard(ui, node, tasks, host));
       }),
     ),
   ];
@@ -46,9 +52,7 @@ function waiting(tasks) {
   );
 }
 
-function nodeCard(ui, node, tasks) {
-  const cpus = node.reserved_cpus,
-    memory = node.reserved_memory_bytes;
+function nodeCard(ui, node, tasks, host) {
   const disks = node.disks ?? [];
   const services = [...Map.groupBy(tasks, (task) => task.service)].sort(([a], [b]) => (a < b ? -1 : 1));
   return h(
@@ -70,10 +74,11 @@ function nodeCard(ui, node, tasks) {
     h(
       'div.gauges',
       {},
-      gauge('CPU', cpus / node.cpus, `${+cpus.toFixed(2)} of ${node.cpus} reserved`),
-      gauge('Memory', memory / node.memory_bytes, `${bytes(memory)} of ${bytes(node.memory_bytes)} reserved`),
+      cpuGauge(node, host?.busy_share),
+      memoryGauge(node, host?.used_memory_bytes),
       disks.map(diskGauge),
     ),
+    reservations(node),
     h(
       'ul.services',
       {},
@@ -107,6 +112,27 @@ function nodeCard(ui, node, tasks) {
 /** Return a task's status class. A task that isn't running takes its slot's status, so that a crash loop shows as failing. */
 const taskStatus = (task) =>
   slotStatus(task.state === 'running' ? [task] : (slotsByService.get(task.service)?.get(task.slot || task.node) ?? [task]))[0];
+
+const SATURATED = 0.9;
+const unmeasured = (name, capacity) => h('div', {}, h('span', {}, name), h('span.muted', {}, `${capacity}, not measured`));
+
+function cpuGauge(node, share) {
+  const capacity = plural(node.cpus, 'CPU');
+  if (share == null) return unmeasured('CPU', capacity);
+  return gauge('CPU', share, `${Math.round(share * 100)}% of ${capacity} used`, share >= SATURATED);
+}
+
+function memoryGauge(node, used) {
+  const capacity = bytes(node.memory_bytes);
+  if (used == null) return unmeasured('Memory', capacity);
+  const share = used / node.memory_bytes;
+  return gauge('Memory', share, `${bytes(used)} of ${capacity} used`, share >= SATURATED);
+}
+
+function reservations({ reserved_cpus: cpus, reserved_memory_bytes: memory }) {
+  const parts = [cpus > 0 && plural(+cpus.toFixed(2), 'CPU'), memory > 0 && bytes(memory)].filter(Boolean);
+  return parts.length > 0 && h('p.muted', {}, `Tasks have reserved ${parts.join(' and ')}.`);
+}
 
 function diskGauge(disk) {
   const usage = disk.inodes_percent > disk.percent ? `${disk.inodes_percent}% of inodes used` : `${disk.percent}% used`;

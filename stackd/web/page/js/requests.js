@@ -27,3 +27,21 @@ export function loaded(ui, path, query, version) {
   }
   return entry.result;
 }
+
+/** Return the last result of a request, or undefined before the first. It is repeated for as long as a visible view asks for it. */
+export function polled(ui, path, intervalMs) {
+  if (!ui.results.has(path)) ui.results.set(path, { isDue: true });
+  const entry = ui.results.get(path);
+  if (entry.isDue && !document.hidden) {
+    entry.isDue = false;
+    get(path, {}).then((result) => {
+      entry.result = result;
+      ui.set({});
+      setTimeout(() => {
+        entry.isDue = true;
+        ui.set({});
+      }, intervalMs);
+    });
+  }
+  return entry.result;
+}

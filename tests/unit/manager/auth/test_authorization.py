@@ -97,7 +97,7 @@ VIEWER = """
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss Releases PreviewStackRollback PreviewStackDataRollback
-    Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift
+    Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift HostStats
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}

@@ -27,7 +27,7 @@ from stackd.api.control.service import (
     LogsRequest,
     NameRequest,
 )
-from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
+from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Streaming
@@ -70,7 +70,7 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, why, plan, node-loss, history, releases, definition, urls",
+    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, history, releases, definition, urls",
     "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
@@ -78,6 +78,7 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "watch": (WATCH_DASHBOARD, Empty()),
     "logs": (LOGS, LogsRequest(name="x")),
     "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
+    "host-usage": (HOST_STATS, Empty()),
     "history": (HISTORY, HistoryRequest()),
     "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
@@ -108,7 +109,7 @@ ROWS_OF = {
 }
 NOT_FOR_LIMITED = """
     GET /events, GET /swarm, GET /nodes, GET /nodes/x, POST /networks/prune, GET /networks/net, DELETE /networks/net,
-    plan, node-loss, sync, prune, approve, follow, revision
+    plan, node-loss, host-usage, sync, prune, approve, follow, revision
 """
 """The operations of a deployer that are refused to one who is limited to the stack of TASK. The network `net` and the source
 `x` are not part of that stack.
