@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.stats import UsagePoint
+from stackd.api.control.stats import HostStats, UsagePoint
 from stackd.api.views import PlanView
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
@@ -16,6 +16,7 @@ from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.http.messages import HttpError
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series
+from stackd.manager.views.status import status_view
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from stackd.web.server import DashboardApp
@@ -269,6 +270,37 @@ def test_service_page_plots_the_last_hour_of_resource_usage_with_gaps_and_restar
         assert captions == [["CPU", "20%"], ["Memory", "300 MiB"], ["Network", "2 KiB/s in", "10 KiB/s out"]]
         assert browser.run("document.querySelector('.plots path.line0').getAttribute('d').split('M').length - 1") == 2
         assert browser.console == []
+
+
+def test_nodes_show_what_their_hosts_use_and_which_are_not_measured(browser):
+    with running_dashboard(a_recent_cluster(2)) as server:
+        server.hosts = (HostStats(node_id="node1", busy_share=0.97, used_memory_bytes=300 << 20),)
+        browser.open(server.link(), "Overview")
+        browser.visit("nodes", "97% of")
+        first, second = browser.run("[...document.querySelectorAll('article.node')].map(card => card.innerText)")
+        assert "300 MiB of" in first
+        assert second.count("not measured") == 2
+        assert browser.run("document.querySelectorAll('.gauges .alarming').length") == 1
+        server.hosts = (HostStats(node_id="node1", busy_share=0.12, used_memory_bytes=300 << 20),)
+        browser.wait_for("12% of")
+        assert browser.console == []
+
+
+def test_header_has_the_summary_of_status_and_a_phone_reaches_the_logs_with_one_tap(browser):
+    cluster = a_recent_cluster(3)
+    populate(cluster)
+    status = status_view(cluster.view, leader="host1", version="1.0", looks={})
+    assert not status.converged
+    with running_dashboard(cluster, lines=["listening on port 80"]) as server:
+        browser.open(server.link(), f"Sync: {status.sync} · Health: {status.health} · Converged: no")
+        browser.resize(390, 844)
+        browser.visit("stack/shop", "Releases")
+        assert browser.run("document.querySelector('.releases tbody tr:last-child').offsetHeight") < 140
+        browser.activate("Logs")
+        assert browser.run("Math.floor(document.querySelector('.logs ol').getBoundingClientRect().bottom) <= innerHeight")
+        browser.resize(1280)
+        server.hosts = (HostStats(node_id="node1", busy_share=0.97, used_memory_bytes=300 << 20),)  # X
+        browser.visit("nodes", "97% of")  # X
 
 
 def test_dashboard_shows_the_runs_of_a_job_and_a_canary(browser: Browser) -> None:

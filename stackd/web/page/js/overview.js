@@ -14,7 +14,6 @@ const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the 
 export function overviewView(ui) {
   const { status, text } = clusterStatus(),
     services = [...state.services.values()],
-    differing = [...state.stacks.values()].filter((stack) => stack.sync === 'out-of-sync').length,
     decisions = problemsOf('decision');
   return [
     h(
@@ -22,13 +21,7 @@ export function overviewView(ui) {
       { key: 'clusterStatus' },
       h('h1', {}, icon(status), text),
       status !== 'decision' && decisions.length > 0 && labelled('decision', plural(decisions.length, 'decision'), ' waiting'),
-      h(
-        'p.muted',
-        {},
-        `${services.filter((service) => service.converged).length} of ${plural(services.length, 'service')} converged, `,
-        differing > 0 && `${plural(differing, 'stack')} out of sync, `,
-        `${cluster().nodes_ready ?? 0} of ${plural(cluster().nodes ?? 0, 'node')} ready`,
-      ),
+      statusLine(),
     ),
     h(
       'div.columns.overview',
@@ -47,6 +40,14 @@ export function overviewView(ui) {
       latest(),
     ),
   ];
+}
+
+/** Render the summary of `stackd status`, in its words. */
+function statusLine() {
+  const { sync, health, converged, nodes, nodes_ready: ready } = cluster();
+  if (!sync) return null;
+  const parts = [`Sync: ${sync}`, `Health: ${health}`, `Converged: ${converged ? 'yes' : 'no'}`, `${ready} of ${plural(nodes, 'node')} ready`];
+  return h('p.muted', {}, parts.join(' · '));
 }
 
 const hasProblemCard = (revision) => problems().some((problem) => problem.failure?.startsWith(revision.id + '-'));

@@ -57,6 +57,7 @@ export function stackView(ui, name, only) {
       h(
         'p.actions',
         {},
+        h('button', { type: 'button', onclick: showLogs }, 'Logs'),
         only
           ? [
               whyButton(only),
@@ -109,6 +110,11 @@ export function stackView(ui, name, only) {
       h('section.logs', { key: 'logs ' + names, 'aria-label': 'Logs', ref: (el) => logPane(el, names) }),
     ),
   ];
+}
+
+function showLogs() {
+  document.querySelector('.logs').scrollIntoView({ block: 'end' });
+  document.querySelector('.logs ol').focus({ preventScroll: true });
 }
 
 const runButton = (service) => !service.stopped && actionButton(service.mode.endsWith('job') ? 'run' : 'restart', { service: service.name });
