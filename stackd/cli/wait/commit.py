@@ -14,6 +14,7 @@ from stackd.api.control.commits import (
     CommitResultView,
     CommitState,
 )
+from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError, Unavailable
@@ -23,10 +24,11 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
-from stackd.cli.wait.revert import REVERT_SECONDS, add_remains
+from stackd.cli.wait.revert import REVERT_SECONDS, OwnRevision, add_remains, add_unfinished_revert, find_failure, revert_reports
 from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
 from stackd.cli.wait.waiter import Report, follow
+from stackd.cli.wait.watch import TimeLimit
 
 _HINT = "the deployment continues; run the command again to keep waiting"
 _UNFINISHED = (CommitState.PENDING, CommitState.ROLLING)
@@ -53,6 +55,7 @@ class CommitWait:
         return f"{self.result.commit[:12]}{included}: {self.result.message}"
 
     def _reports(self, timeout: Duration) -> Generator[Report]:
+        limit = TimeLimit(timeout)
         report = Report({})
         for report in polls(self._poll, timeout):
             yield report
@@ -60,8 +63,19 @@ class CommitWait:
                 break
         if self.result.state is CommitState.FAILED:
             poll_until(self._is_reverted, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
-        if self.result.state is not CommitState.CONVERGED:
-            raise self._error(report)
+        if self.result.state is CommitState.CONVERGED:
+            return
+        error = self._error(report)
+        if self.result.state is CommitState.ROLLED_BACK and isinstance(error, RolloutError):
+            records = find_failure(self._daemon, OwnRevision(self._is_deployment))
+            if records is not None:
+                records = yield from revert_reports(self._daemon, records, limit.remaining())
+                add_unfinished_revert(error, records)
+        raise error
+
+    def _is_deployment(self, revision: RevisionView) -> bool:
+        is_ours = revision.commit in (self.result.commit, self.result.included_in)
+        return is_ours and revision.result in ("failed", "rolled_back")
 
     def _poll(self) -> Report:
         self.result = self._daemon.call(COMMIT_RESULT, self._request)

@@ -1,16 +1,20 @@
-"""Finds out whether a failed deployment was reverted automatically and what is left of it, for the waiting command's error."""
+"""Follows the automatic revert of a failed deployment, and finds out what is left of it, for the waiting command's error."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import NamedTuple
 
 from stackd.api.control.revisions import RemainsView, RevisionView
-from stackd.api.control.service import HISTORY, HistoryRequest
+from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
 from stackd.base.errors import StackdError
+from stackd.base.time import Duration
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
+from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
+from stackd.cli.wait.results import verdicts
+from stackd.cli.wait.verdict import RolloutExpectation, Verdict
+from stackd.cli.wait.waiter import Report
 
 REVERT_SECONDS = 3.0
 """Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
@@ -30,29 +34,66 @@ class OwnRevision(NamedTuple):
     reverts: bool = False
 
 
-class _Records(NamedTuple):
+class FailedDeployment(NamedTuple):
+    """The history's record of a failed deployment, and that of its automatic revert."""
+
     failed: RevisionView
     revert: RevisionView | None
 
 
-def final_error(daemon: Daemon, error: RolloutError, deployment: OwnRevision | None) -> RolloutError:
-    """Return RolledBack if the cluster reverts the failed deployment within REVERT_SECONDS, and otherwise `error`. Either
-    says what is left of the deployment.
-    """
+def find_failure(daemon: Daemon, deployment: OwnRevision | None) -> FailedDeployment | None:
+    """Look up a failed deployment, and give the cluster REVERT_SECONDS to begin a revert that is due."""
     if deployment is None:
-        return error
-    try:
-        records = _find_records(daemon, deployment)
-    except StackdError:
-        return error  # the failure is known, and matters more than a history that can't be read
+        return None
+    records = _try_to_find(daemon, deployment)
+    if records is None:
+        return None
+    if records.revert is None and (deployment.reverts or records.failed.may_revert):
+        return poll_until(lambda: _find_revert(daemon, deployment), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records
+    return records
+
+
+def revert_reports(
+    daemon: Daemon, records: FailedDeployment, timeout: Duration, earlier: Sequence[Verdict] = ()
+) -> Generator[Report, None, FailedDeployment]:
+    """Report the progress of a revert until it ends or the time is up, and return the latest records. The services that it
+    doesn't change keep their `earlier` verdicts.
+    """
+    if records.revert is None or records.revert.result != "rolling":
+        return records
+    reverted = frozenset(change.service for change in records.revert.changes)
+    others = [verdict for verdict in earlier if verdict.name not in reverted]
+    failed_id = records.failed.id
+    deployment = OwnRevision(lambda revision: revision.id == failed_id)
+    for latest in polls(lambda: _try_to_find(daemon, deployment), timeout):
+        if latest is None or latest.revert is None:
+            break
+        records = latest
+        yield _progress(daemon, reverted, others)
+        if latest.revert.result != "rolling":
+            break
+    return records
+
+
+def final_error(error: RolloutError, records: FailedDeployment | None) -> RolloutError:
+    """Return RolledBack if the failed deployment is reverted, and otherwise `error`. Either says what is left of it."""
     if records is None:
         return error
-    if records.revert is None and (deployment.reverts or records.failed.may_revert):
-        records = poll_until(lambda: _find_revert(daemon, deployment), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records
     if records.revert is not None:
         error = _revert_error(records.failed, records.revert)
+    add_unfinished_revert(error, records)
     add_remains(error, records.failed.remains)
     return error
+
+
+def add_unfinished_revert(error: RolloutError, records: FailedDeployment) -> None:
+    """Say in an error that the previous version isn't back, if that is so."""
+    if records.revert is None:
+        return
+    if records.revert.result == "rolling":
+        error.message += "; the revert is still in progress"
+    elif records.revert.result == "failed":
+        error.message += f"; the revert failed too: {records.revert.message}"
 
 
 def add_remains(error: RolloutError, remains: Iterable[RemainsView]) -> None:
@@ -62,20 +103,38 @@ def add_remains(error: RolloutError, remains: Iterable[RemainsView]) -> None:
         error.hint = part.extend_hint(error.hint or "")
 
 
-def _find_revert(daemon: Daemon, deployment: OwnRevision) -> _Records | None:
-    records = _find_records(daemon, deployment)
+def _progress(daemon: Daemon, reverted: frozenset[str], others: Sequence[Verdict]) -> Report:
+    names = (*sorted(reverted), *(verdict.name for verdict in others))
+    try:
+        services = daemon.call(SERVICES, ListRequest(names=names)).items
+    except StackdError:
+        return Report({})
+    versions = {service.name: service.spec_version for service in services if service.name in reverted}
+    expectation = RolloutExpectation(tuple(versions), submissions=versions, undone=reverted)
+    return Report.of_services(services, (*verdicts(services, expectation), *others))
+
+
+def _try_to_find(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | None:
+    try:
+        return _find_records(daemon, deployment)
+    except StackdError:
+        return None  # the failure is known, and matters more than a history that can't be read
+
+
+def _find_revert(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | None:
+    records = _try_to_find(daemon, deployment)
     if records is None or records.revert is None:
         return None
     return records
 
 
-def _find_records(daemon: Daemon, deployment: OwnRevision) -> _Records | None:
+def _find_records(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | None:
     """Find the latest record of a deployment in the history, and that of its automatic revert."""
     revisions = daemon.call(HISTORY, HistoryRequest()).items
     for position, failed in enumerate(revisions):
         if deployment.is_ours(failed) and not failed.back_from:
             automatic = (later for later in revisions[:position] if later.principal.startswith("system:"))
-            return _Records(failed, next((later for later in automatic if later.back_from == failed.commit), None))
+            return FailedDeployment(failed, next((later for later in automatic if later.back_from == failed.commit), None))
     return None
 
 

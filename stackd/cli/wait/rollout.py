@@ -13,7 +13,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.causes import describe_exit
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import command_result, result_error, verdicts, will_end
-from stackd.cli.wait.revert import OwnRevision, final_error
+from stackd.cli.wait.revert import OwnRevision, final_error, find_failure, revert_reports
 from stackd.cli.wait.verdict import (
     FAILURES,
     RolloutExpectation,
@@ -54,19 +54,29 @@ def rollout_reports(
         with closing(watch_services(client, request, limit)) as snapshots:
             for snapshot in snapshots:
                 evaluated = verdicts(snapshot.items, expectation)
-                yield Report.of_services(snapshot.items, evaluated)
-                if (result := command_result(snapshot, expectation)) is not RolloutResult.WAITING:
+                result = command_result(snapshot, expectation)
+                if result is not RolloutResult.WAITING:
                     break
+                yield Report.of_services(snapshot.items, evaluated)
                 limit.suspend_if(will_end(snapshot, expectation))
             else:
                 raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=FOLLOW_UP_HINT)
-    except RolloutTimedOut as error:
+    except RolloutTimedOut as timed_out:
         unfinished = [one for one in evaluated if one.result is not RolloutResult.CONVERGED]
-        error.message += "".join(f"; {_format_reason(one)}{describe_exit(one.problem)}" for one in unfinished)
-        error.problems = tuple(one.problem for one in unfinished if one.problem)
+        timed_out.message += "".join(f"; {_format_reason(one)}{describe_exit(one.problem)}" for one in unfinished)
+        timed_out.problems = tuple(one.problem for one in unfinished if one.problem)
         raise
-    if result is not RolloutResult.CONVERGED:
-        raise final_error(client, _error_of(client, expectation, result, evaluated), deployment)
+    if result is RolloutResult.CONVERGED:
+        yield Report.of_services(snapshot.items, evaluated)
+        return
+    error = _error_of(client, expectation, result, evaluated)
+    records = find_failure(client, deployment)
+    if records is not None and records.revert is not None:  # it is the revert that has changed these services again
+        evaluated = tuple(verdict for verdict in evaluated if verdict.result is not RolloutResult.SUPERSEDED)
+    yield Report.of_services(snapshot.items, evaluated)
+    if records is not None:
+        records = yield from revert_reports(client, records, limit.remaining(), evaluated)
+    raise final_error(error, records)
 
 
 def _error_of(

@@ -42,6 +42,12 @@ class TimeLimit:
         if not self.is_fixed:
             self.at = None if is_limited else self.at or self._from_now()
 
+    def remaining(self) -> Duration:
+        """Return the timeout for a further wait of the same command: what is left of a given one, or the whole default."""
+        if not self.is_fixed or self.at is None:
+            return self._timeout
+        return Duration(max(1, int((self.at - time.monotonic()) * SECOND)))
+
     def _from_now(self) -> float | None:
         return time.monotonic() + self._timeout / SECOND if self._timeout else None
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import io
+import itertools
 import json
 from pathlib import Path
 
 import pytest
 from msgspec import structs
 
-from stackd.api.control.service import ApplyRequest, ApplyResponse
+from stackd.api.control.service import HISTORY, ApplyRequest, ApplyResponse, Revisions
 from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.transport.contexts import Context, encode_token
 from stackd.api.views import ProblemView, ViolationView, WarningView
@@ -317,6 +318,27 @@ def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: CliRunner, tmp_pa
     assert ended.code == 1
     assert "spec.key.unknown" in ended.err
     assert stackd.control.requests == []
+
+
+@pytest.mark.parametrize(
+    ("ending", "said"),
+    [("converged", "no such image\n"), ("failed", "the revert failed too: crash"), ("rolling", "is still in progress")],
+)
+def test_apply_waits_until_the_revert_has_ended_and_says_if_it_has_not_worked(stackd, shop, ending, said):
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
+    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
+    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
+    results = itertools.chain(["rolling"] * 3, itertools.repeat(ending))
+
+    def history(request):
+        revert = a_revision(id="r3", back_from="bad", principal="system:stackd", result=next(results), message="crash")
+        return Revisions(items=(revert, failed))
+
+    stackd.control.handlers[HISTORY] = history
+    ended = stackd("apply", "-f", shop, "--on-failure", "revert", "--timeout", "1s" if ending == "rolling" else "1m")
+    assert ended.code == 6
+    assert said in ended.err
+    assert "superseded" not in ended.err
 
 
 def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, shop: str) -> None:
