@@ -1,4 +1,4 @@
-"""The demo's git repository: a checkout with two stacks, and the bare repository that the node follows."""
+"""The demo's git repository: a checkout with the shop's stack, and the bare repository that the node follows."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Repository:
         for file in (files("stackd.cli.demo") / "stacks").iterdir():
             (self.checkout / file.name).write_bytes(file.read_bytes())
         self.edit_shop(str(DEFAULT_PORT), str(port))
-        self.push("Add the shop and its mail worker")
+        self.push("Add the shop")
 
     def edit_shop(self, old: str, new: str) -> None:
         file = self.checkout / "shop.yaml"

@@ -25,16 +25,17 @@ EXIT_ROLLED_BACK = 6
 
 FIRST_PAGE = "Hello from stackd"
 SECOND_PAGE = "Hello from git"
+REJECTED_PAGE = "Everything is on sale"
 
 _POLL_INTERVAL_SECONDS = 0.1
 
 _PROGRESS = re.compile(r"(?P<bar>\S+ +\[[#-]+\]).*? running  (?P<state>\S+( \S+)*)")
-_DETAIL = re.compile(r"$|Source |mail_worker .* converged| +(placement|files|[\d.]+s) |URLs:| +shop_web +http")
+_DETAIL = re.compile(r"$|Source | +(placement|files|[\d.]+s) |URLs:| +shop_web +http")
 
 
 def deploy_stacks(node: DemoNode, port: int) -> None:
     """Wait for the first commit to run. Raises RolloutFailed if a task can't start."""
-    _heading("1. A node follows a git repository with two stacks, shop.yaml and mail.yaml.")
+    _heading("1. A node follows a git repository. Its shop.yaml has a web server and a worker.")
     tally, hint = Tally(), f"run `{PROGRAMS / 'stackd'} doctor` to check this host"
 
     def responds() -> str:
@@ -63,9 +64,10 @@ def push_good_commit(node: DemoNode, port: int) -> None:
 
 
 def push_bad_commit(node: DemoNode, port: int) -> None:
-    _heading("\n3. A bad commit misspells a variable. The release crashes, and stackd rolls it back.")
-    node.repository.edit_shop("GREETING:", "GRETING:")
-    _release(node, port, "Tidy up", expect=EXIT_ROLLED_BACK)
+    _heading("\n3. A bad commit changes both services. Only the worker crashes, but the whole release is rolled back.")
+    node.repository.edit_shop(SECOND_PAGE, REJECTED_PAGE)
+    node.repository.edit_shop("QUEUE:", "QUEU:")
+    _release(node, port, "Start the sale", expect=EXIT_ROLLED_BACK)
 
 
 async def hand_over(node: DemoNode, port: int) -> None:
@@ -77,7 +79,7 @@ async def hand_over(node: DemoNode, port: int) -> None:
         click.echo(
             f"   . {shlex.quote(str(node.write_shell_setup()))}\n"
             "   stackd status\n"
-            "   sed -i 's/GRETING:.*/GREETING: Hello from me/' shop.yaml\n"
+            "   sed -i 's/QUEU:/QUEUE:/' shop.yaml\n"
             "   git commit -am 'Repair the shop' && git push && stackd sync --wait\n\n"
             f"   Shop:      http://127.0.0.1:{port}/\n"
             f"   Dashboard: {url}\n"

@@ -74,7 +74,7 @@ def page(port: int) -> str:
 def stable_lines(output: str) -> list[str]:
     """Return the lines of the demo's first three steps, without what depends on timing."""
     lines = re.sub(r"\b[0-9a-f]{12}\b|\d[\d.]*", "N", re.split(r"\n\n(?:4\.|Removing)", output)[0]).splitlines()
-    return [line for line in lines if line and not re.search(r"up to date|hint:", line)]
+    return [line for line in lines if line and not re.search(r"up to date|hint:|on sale", line)]
 
 
 def test_demo_prints_what_the_readme_shows(environment: dict[str, str]) -> None:
@@ -82,6 +82,7 @@ def test_demo_prints_what_the_readme_shows(environment: dict[str, str]) -> None:
         output, _ = running.communicate(timeout=LIMIT_SECONDS)
     assert running.returncode == 0, output
     assert output.count(" requests, 0 failed") == 2
+    assert re.search(r"shop_web .* 2/2 up to date, 2 running  rolled back", output), output
     shown = stable_lines(README.partition("```text\n")[2].partition("```")[0])
     assert shown
     assert [line for line in shown if line not in stable_lines(output)] == [], output
@@ -95,7 +96,7 @@ def test_suggested_commands_dashboard_and_readme_example_work_on_the_demos_node(
         example = README.partition("```yaml\n")[2].partition("```")[0].replace("8000", str(other))
         script = f"{enter}\ncat > files.yaml\ngit add files.yaml\n{commands}"
         subprocess.run(["sh", "-ec", script], input=example, text=True, env=environment, timeout=LIMIT_SECONDS, check=True)
-        assert page(port) == "Hello from me"
+        assert page(port) == "Everything is on sale"
         assert poll_until(lambda: "Directory listing" in page(other), LIMIT_SECONDS, 0.1)
         with closing(HTTPConnection(re.findall(r"Dashboard: http://([^/]+)", advice)[0])) as dashboard:
             dashboard.request("GET", "/")

@@ -1,5 +1,5 @@
 x-stackd:
-  defaults: "1.2"  # among other things, a failed release is rolled back
+  defaults: "1.3"  # among other things, a failed release is rolled back as a whole
   executor: auto   # with Docker, run the image; without, run the command on the host
 
 services:
@@ -22,7 +22,7 @@ services:
       - |
         import http.server, os, signal, socketserver, sys
 
-        greeting = os.getenv("GREETING") or sys.exit("fatal: GREETING is not set")
+        greeting = os.environ["GREETING"]
 
         class Page(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
@@ -34,3 +34,16 @@ services:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
         socketserver.ThreadingTCPServer.allow_reuse_address = True
         socketserver.ThreadingTCPServer(("", int(os.environ["PORT"])), Page).serve_forever()
+
+  worker:
+    image: python:3-alpine
+    environment:
+      QUEUE: orders
+    command:
+      - sh
+      - -c
+      - |
+        [ -n "$$QUEUE" ] || { echo "fatal: QUEUE is not set"; exit 1; }
+        trap exit TERM
+        echo "waiting for $$QUEUE"
+        while sleep 1; do :; done
