@@ -56,8 +56,8 @@ build/demo/.installed: pyproject.toml packaging/requirements.txt
 	$(call environment,$(@D),requirements.txt)
 	touch $@
 
-test: lint       ## lint, and run the tests that need no privileges, with real deployments from git
-	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt $(ARGS)
+test: lint       ## lint, and run the fast tests that need no privileges, with real deployments from git
+	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt @tests/slow.txt $(ARGS)
 
 env: $(STAMP)    ## create the virtual environment in .venv
 
@@ -76,7 +76,7 @@ lint: $(STAMP)   ## check style, formatting, types and the import contracts
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-quick: lint      ## lint, and run the unit tests, a few simulations, the compatibility checks and one real deployment
+quick: lint      ## lint, and run all unit tests, a few simulations, the compatibility checks and one real deployment
 	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci @tests/quick.txt $(ARGS)
 
 check: lint      ## lint, and run the unit and property tests with new random examples

@@ -51,6 +51,7 @@ gc.set_threshold(20_000)
 _INTERRUPTION = Interruption()
 
 _BASIC_PATHS = tuple(Path(__file__).with_name("basic.txt").read_text().split())
+_SLOW_FILES = tuple(Path(__file__).with_name("slow.txt").read_text().replace("--ignore=", "").split())
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -59,7 +60,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of `make test`: those in basic.txt that need nothing but git. `make test-system` runs all others."""
+    """Mark the tests of `make test`: those in basic.txt and not in slow.txt that need nothing but git."""
+    if item.nodeid.startswith(_SLOW_FILES):
+        return
     needs = {need for mark in item.iter_markers("needs") for need in mark.args}
     if item.nodeid.startswith(_BASIC_PATHS) and needs <= {"git"}:
         item.add_marker("basic")
