@@ -51,6 +51,9 @@ def stages_of(done):
         ("rm code.py", ["explore", "test"]),
         ("chmod +x code.py", ["explore", "test"]),
         ("mkdir stackd; touch stackd/errors.md", ["explore", "test"]),
+        ("mkdir -p tests/unit; touch tests/unit/test_a.py", ["test"]),
+        ("mkdir -p tests/explore; touch tests/explore/test_a.py", ["explore", "test"]),
+        ("mkdir -p tests/unit; touch tests/unit/conftest.py", ["explore", "test"]),
         ("rm -rf .git", ["explore", "test"]),
     ],
 )
@@ -58,6 +61,14 @@ def test_change_repeats_the_stages_that_it_can_affect(run, tmp_path, change, rep
     assert stages_of(run()) == ["explore", "test"]
     subprocess.run(change, shell=True, cwd=tmp_path, check=True)
     assert stages_of(run()) == repeated
+
+
+def test_test_file_that_is_imported_affects_every_stage(run, tmp_path):
+    (tmp_path / "tests/unit").mkdir(parents=True)
+    (tmp_path / "tests/builder.py").write_text("from tests.unit.test_a import FILES")
+    run()
+    (tmp_path / "tests/unit/test_a.py").touch()
+    assert stages_of(run()) == ["explore", "test"]
 
 
 def test_named_stage_always_runs_and_its_failure_withdraws_the_pass(run):
