@@ -14,7 +14,8 @@ PAGE = Page("guides/plans.md")
 @pytest.mark.needs("git", "gitea")
 def test_a_pull_request_gets_a_plan_whose_digest_approves_its_merge(tmp_path):
     def change(value):
-        user.write("ops/shop.yaml", one_service("app:1", environment={"SEARCH": value}))
+        stack = one_service("app:1", environment={"SEARCH": value}, volumes=["data:/data"])
+        user.write("ops/shop.yaml", stack | {"volumes": {"data": {}}})
         return push(user)
 
     def digest(plan):
