@@ -46,8 +46,8 @@ def test_a_commit_goes_through_staging_to_production(tmp_path):
         assert user.type("git -C ~/git/ops.git rev-parse production").strip() == commit
         assert set(user.manager.services()) == {"shop-staging_web", "shop-staging_db", "mailcatcher-staging_web"}
 
-        user.until(lambda: "minutes left" in str(user.manager.status().problems), "production waits")
-        assert "2 to create" in user.follow(PAGE["Promotion"], varying=["12 minutes"])
+        user.until(lambda: "must stay healthy" in str(user.manager.status().problems), "production waits")
+        assert "2 to create" in user.follow(PAGE["Promotion"])
         assert len(user.images("shop_web")) == 3
         user.follow(PAGE["Two environments on one cluster"])
 
