@@ -44,8 +44,8 @@ _DEFAULT_CAPABILITY_NAMES = (
     "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
 )
 _DEFAULT_CAPABILITIES = frozenset(f"CAP_{name}" for name in _DEFAULT_CAPABILITY_NAMES.split())
-"""Capabilities that any task may add: Docker's defaults except MKNOD, because no cgroup stops a task run without Docker from
-using a device node that it creates.
+"""Capabilities that any task may add: Docker's defaults except MKNOD, because a task run without Docker may lack the cgroup
+that stops it from using a device node that it creates.
 """
 
 _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", "systempaths=confined")
