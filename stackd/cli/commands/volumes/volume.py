@@ -97,7 +97,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def release(invocation: Invocation, name: str, to: str, node: str) -> None:
-    """Release a volume from its node.
+    """Give up the data that a volume has on its node.
 
     Use this if the node or the data is permanently lost, or if `stackd status` asks you to choose the data. The service then
     starts with an empty volume, or with the copy given by --to. The old copy is kept but is no longer mounted. Scheduled
