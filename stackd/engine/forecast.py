@@ -15,7 +15,6 @@ from dataclasses import dataclass, field
 import msgspec
 
 from stackd.base.ids import ServiceId, TaskId
-from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import (
@@ -276,7 +275,7 @@ class ForecastRun:
         """
         view = self._store.view
         task_events = list(_task_events(view, transaction))
-        self._store.apply(self._store.index + 1, encode(transaction))
+        self._store.apply_decoded(self._store.index + 1, transaction)
         completed = {row.id for row in transaction.puts if isinstance(row, TaskStatus) and row.state is TaskState.COMPLETE}
         for task, action in task_events:
             passed = Duration(now - self._start)

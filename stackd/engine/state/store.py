@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 from typing import Annotated, Any, TypeVar
 
 import msgspec
@@ -79,9 +80,8 @@ class _SnapshotHead(Record):
     undecodable: int
 
 
-_decode_transaction = decoder(Transaction).decode
-_decode_head = decoder(_SnapshotHead).decode
-_decode_rows = decoder(tuple[Row, ...]).decode
+_decoder = cache(decoder)
+"""Creates a decoder at its first use. That resolves the types of all records, and `stackd validate` decodes none."""
 
 
 class Tables(View):
@@ -256,9 +256,12 @@ class Store:
 
         An empty entry, which opens a Raft term, only advances the index. So does an undecodable entry, which is also counted.
         """
+        return self.apply_decoded(index, self._read(data))
+
+    def apply_decoded(self, index: int, transaction: Transaction | None) -> Changes:
+        """Apply the content of a log entry. A forecast passes its decisions without encoding them."""
         tables = self._tables
         tables.index = index
-        transaction = self._read(data)
         if transaction is None:
             return Changes(index, tables.now)
         for row in transaction.puts:
@@ -301,7 +304,7 @@ class Store:
         if not data:
             return None
         try:
-            transaction: Transaction = _decode_transaction(unpack(data))
+            transaction: Transaction = _decoder(Transaction).decode(unpack(data))
         except (msgspec.MsgspecError, ValueError, RecursionError):
             self.undecodable += 1
             return None
@@ -325,11 +328,11 @@ class Store:
             raise StackdError("engine.snapshot.format", "the data is not a stackd state snapshot")
         frames = _frames(memoryview(data)[len(SNAPSHOT_MAGIC) :])
         try:
-            head = _decode_head(next(frames))
+            head = _decoder(_SnapshotHead).decode(next(frames))
             _check_format(head.format)
             store = cls()
             for frame in frames:
-                for row in _decode_rows(frame):
+                for row in _decoder(tuple[Row, ...]).decode(frame):
                     store._tables.write(TABLE_OF[type(row)], row.key, row)
         except (msgspec.MsgspecError, ValueError, StopIteration) as exc:
             raise StackdError("engine.snapshot.damaged", f"cannot read the snapshot: {exc}") from exc
