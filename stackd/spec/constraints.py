@@ -11,6 +11,7 @@ import enum
 import ipaddress
 import re
 from dataclasses import dataclass
+from functools import lru_cache
 
 from stackd.base.errors import StackdError
 from stackd.spec.nodes import nearest
@@ -79,6 +80,7 @@ def parse_spread(text: str) -> str:
     raise StackdError("spec.placement.bad", f'"{text[:60]}" is not a node or engine label', hint=hint)
 
 
+@lru_cache(256)
 def _build(text: str, key: str, equal: bool, value: str) -> Constraint:
     if not _KEY.fullmatch(key):
         raise _bad(text, f'"{key}" is not a valid key', "use letters, digits, - _ and ., starting with a letter or _")

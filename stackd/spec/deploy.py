@@ -124,7 +124,7 @@ def shared_paths(extension: Extension) -> tuple[str, ...]:
 
 
 def _optional(kind: type[E], text: str) -> E | None:
-    return kind(text) if text in tuple(kind) else None
+    return kind(text) if text in _members(kind) else None
 
 
 def _update(document: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 import msgspec
 from ruamel.yaml import YAML
+from ruamel.yaml.cyaml import CParser  # type: ignore[attr-defined]
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.events import (
     AliasEvent,
@@ -310,7 +311,7 @@ def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
     by `pure`.
     """
     try:
-        for event in YAML(typ="safe", pure=pure).parse(source.text):
+        for event in _parser_events(source.text, pure=pure):
             translated = _translated(event)
             if translated is not None:
                 yield translated
@@ -322,30 +323,37 @@ def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
         raise StackdError("spec.yaml.syntax", f"invalid YAML: {exc}", position=source.position(0, 0)) from exc
 
 
-def _translated(event: object) -> Event | None:
-    """Convert a ruamel.yaml parser event to stackd's own event type, or return None if it is not needed to build the tree. The
-    most frequent kinds are matched first.
-    """
-    match event:
-        case ScalarEvent():
-            return Event(Kind.SCALAR, *_span(event), event.anchor or "", _tag(event), event.value, not event.style)
-        case MappingStartEvent():
-            return Event(Kind.MAPPING, *_span(event), event.anchor or "", _tag(event))
-        case MappingEndEvent() | SequenceEndEvent():
-            return Event(Kind.END, *_span(event))
-        case SequenceStartEvent():
-            return Event(Kind.SEQUENCE, *_span(event), event.anchor or "", _tag(event))
-        case AliasEvent():
-            return Event(Kind.ALIAS, *_span(event), event.anchor)
-        case DocumentStartEvent():
-            return Event(Kind.DOCUMENT, *_span(event))
-        case _:
-            return None
+def _parser_events(text: str, *, pure: bool) -> Iterable[object]:
+    if pure:
+        return YAML(typ="safe", pure=True).parse(text)  # type: ignore[no-any-return]
+    return iter(CParser(text).get_event, None)  # `YAML` would search the disk for plug-ins each time
 
 
-def _span(event: Any) -> tuple[int, int, int, int]:
-    start, end = event.start_mark, event.end_mark
-    return start.line, start.column, end.line, end.column
+_KINDS = {
+    ScalarEvent: Kind.SCALAR,
+    MappingStartEvent: Kind.MAPPING,
+    MappingEndEvent: Kind.END,
+    SequenceStartEvent: Kind.SEQUENCE,
+    SequenceEndEvent: Kind.END,
+    AliasEvent: Kind.ALIAS,
+    DocumentStartEvent: Kind.DOCUMENT,
+}
+
+
+def _translated(event: Any) -> Event | None:
+    """Convert a ruamel.yaml parser event to stackd's own event type, or return None if it is not needed to build the tree."""
+    kind = _KINDS.get(type(event))
+    if kind is None:
+        return None
+    start = event.start_mark
+    end = event.end_mark
+    if kind is Kind.SCALAR:
+        anchor = event.anchor or ""
+        return Event(kind, start.line, start.column, end.line, end.column, anchor, _tag(event), event.value, not event.style)
+    if kind in (Kind.END, Kind.DOCUMENT):
+        return Event(kind, start.line, start.column, end.line, end.column)
+    tag = "" if kind is Kind.ALIAS else _tag(event)
+    return Event(kind, start.line, start.column, end.line, end.column, event.anchor or "", tag)
 
 
 def _tag(event: Any) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
+from functools import lru_cache
 from typing import TypeVar
 
 from stackd.base.errors import StackdError
@@ -168,12 +169,17 @@ def nano_cpus(text: str) -> int:
     if len(text) > _LONGEST or not _CPUS.fullmatch(text):
         hint = _decimal_comma_hint(text) or "use a number such as 0.5 or 2"
         raise StackdError("spec.cpus.bad", f'"{shortened(text)}" is not a valid number of CPUs', hint=hint)
-    value = Fraction(f"0{text}" if text.startswith(".") else text) * 10**9
+    value = _billionths(text)
     if value.denominator != 1 or value > _LARGEST:
         raise StackdError(
             "spec.cpus.bad", f'the CPU count "{text}" is too precise or too large', hint="use at most nine decimal places"
         )
     return int(value)
+
+
+@lru_cache(256)  # the checks of every service parse the same few values
+def _billionths(text: str) -> Fraction:
+    return Fraction(f"0{text}" if text.startswith(".") else text) * 10**9
 
 
 def command(text: str) -> tuple[str, ...]:

@@ -142,6 +142,9 @@ def invalid_schedule(backup: BackupSettings) -> Iterator[InvalidValue]:
     return _parse_errors(parse_schedule, backup.schedule)
 
 
+_NUMBER_TYPES = (int, float)
+
+
 def invalid_numbers(record: Record, above: str = "") -> Iterator[InvalidValue]:
     """Yield an error for each number in a spec, including its nested structs, that is outside its allowed range. `above` is the
     prefix for field names in the messages.
@@ -150,7 +153,7 @@ def invalid_numbers(record: Record, above: str = "") -> Iterator[InvalidValue]:
         value = getattr(record, name)
         if not value and value != 0:
             continue
-        if isinstance(value, int | float):
+        if isinstance(value, _NUMBER_TYPES):
             least, most = _RANGES.get((type(record), name), (0, INT64_MAX))
             if not least <= value <= most:
                 yield InvalidValue(RANGE, f"{above}{name} must be between {least} and {most}, not {shortened(str(value))}")

@@ -12,6 +12,8 @@ from collections.abc import Mapping as ReadOnly
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+import msgspec
+
 from stackd.base.errors import Position, StackdError
 from stackd.spec import scalars
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, describe, nearest, plain, shortened
@@ -79,8 +81,7 @@ class Fields:
         return default if value is None else reader(value)
 
 
-@dataclass(frozen=True, slots=True)
-class Value:
+class Value(msgspec.Struct, frozen=True):
     """One value in a stack file. `path` is its key path for messages, and `key` is its key node (None for list items)."""
 
     node: Node

@@ -102,9 +102,11 @@ class _Checker:
 
     def check_update(self) -> None:
         """Warn if an update would stop all replicas at once, which defeats the purpose of having several."""
-        settings = settings_of(self._service)
         item = self._service.deploy.update_config
-        if item is None or item.parallelism is None or settings.update.order is UpdateOrder.START_FIRST:
+        if item is None or item.parallelism in (None, 1):
+            return
+        settings = settings_of(self._service)
+        if settings.update.order is UpdateOrder.START_FIRST:
             return
         at_once = item.parallelism or settings.replicas
         if 1 < settings.replicas <= at_once and mode_of(self._service) not in JOB_MODES:
@@ -116,10 +118,11 @@ class _Checker:
 
     def check_max_replicas_per_node(self) -> None:
         """Warn if a service pinned to one node has no room there for its replicas or for a start-first update."""
-        placement, settings = self._service.deploy.placement, settings_of(self._service)
+        placement = self._service.deploy.placement
         max_per_node, path = placement.max_replicas_per_node, f"{self._path}.deploy"
         if not max_per_node or mode_of(self._service) is not ServiceMode.REPLICATED or not _is_pinned(placement):
             return
+        settings = settings_of(self._service)
         if settings.replicas > max_per_node:
             message = (
                 f"{path}: the constraints match only one node, which can run {max_per_node} of the {settings.replicas} tasks"
