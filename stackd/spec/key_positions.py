@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.errors import Position
 from stackd.base.records import Record
-from stackd.spec.changes import changed_fields, file_key
 from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
 _NO_SETTINGS = ServiceSettings()
@@ -41,5 +40,7 @@ def key_positions(
 
 
 def _written_keys(service: ServiceSpec) -> dict[str, None]:
+    from stackd.spec.changes import changed_fields, file_key  # lazy import: most commands only need `KeyPosition`
+
     changes = (*changed_fields(_NO_SETTINGS, service.settings), *changed_fields(_NO_TASK, service.task))
     return dict.fromkeys(file_key(field) for field, _, _ in changes)

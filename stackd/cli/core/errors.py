@@ -10,14 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import click
-import msgspec
 
-from stackd.api.views import API_VERSION, ProblemView
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
 from stackd.cli.core.width import wrap
 
 if TYPE_CHECKING:
     from stackd.api.control.revisions import EvidenceView
+    from stackd.api.views import ProblemView
 
 EXIT_CHANGES = 2
 EXIT_USAGE = 64
@@ -126,6 +125,8 @@ def _usage_text(error: click.UsageError) -> str:
 
 
 def _document(code: str, message: str, *, hint: str | None = None, position: Position | None = None) -> dict[str, object]:
+    from stackd.api.views import API_VERSION  # lazy import: `--help` needs no views
+
     document: dict[str, object] = {"apiVersion": API_VERSION, "kind": "Error", "code": code, "message": message}
     document["hint"] = hint or ""
     if position is not None:
@@ -146,4 +147,6 @@ def _spec_document(error: SpecErrors) -> dict[str, object]:
 
 
 def _as_json(document: dict[str, object]) -> str:
+    import msgspec
+
     return msgspec.json.encode(document).decode()

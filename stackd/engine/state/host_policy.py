@@ -13,10 +13,13 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple
+from functools import cache
+from typing import TYPE_CHECKING, NamedTuple
 
-from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
+
+if TYPE_CHECKING:
+    from stackd.spec.plain.key import PlainKey
 
 HOST = "host"
 
@@ -61,8 +64,6 @@ _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
 
 _ON_DEVICES = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs"})
 """File system types with which a `local` volume mounts a block device of the host, so that the device needs permission."""
-
-_PLAIN_HOST_KEYS = tuple(key for key in PLAIN_KEYS if key.host_access)
 
 
 class HostAccess(NamedTuple):
@@ -177,7 +178,7 @@ def _privilege_access(spec: TaskSpec) -> Iterator[HostAccess]:
         yield HostAccess(f"uses the host's {name} namespace", name)
     if container.device_requests:
         yield HostAccess("requests GPUs", "gpus", GPU_DEVICES)
-    for key in _PLAIN_HOST_KEYS:
+    for key in _plain_host_keys():
         for value in key.items_in(spec):
             yield HostAccess(key.host_access.format(value=value), key.name)
     for name in container.cap_add:
@@ -187,3 +188,10 @@ def _privilege_access(spec: TaskSpec) -> Iterator[HostAccess]:
     for option in container.security_options:
         if not option.replace(":", "=", 1).startswith(_CONFINED):
             yield HostAccess(f"requests the security option {option}", f"security_opt.{option}")
+
+
+@cache
+def _plain_host_keys() -> tuple[PlainKey, ...]:
+    from stackd.spec.plain.table import PLAIN_KEYS  # lazy import: every command loads this module, and few need the readers
+
+    return tuple(key for key in PLAIN_KEYS if key.host_access)

@@ -13,8 +13,6 @@ from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.view import View
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.proxy_labels import LabelRoutes, routes_in
-from stackd.spec.routing.default_rule import with_default_rule
-from stackd.spec.routing.labels import routing_in
 from stackd.spec.routing.router import Middleware, Router, Routing, Unsupported, router_of
 from stackd.spec.stack import Route
 
@@ -96,6 +94,8 @@ def label_routing(view: View, service: Service) -> Routing:
 
 @lru_cache(4096)
 def _with_default_rule(labels: Pairs, template: str, stack: str, service: str) -> Pairs:
+    from stackd.spec.routing.default_rule import with_default_rule  # lazy import: few clusters have a default rule
+
     return tuple(with_default_rule(dict(labels), template, stack, service).items())
 
 
@@ -106,6 +106,10 @@ def cluster_middlewares(view: View) -> Mapping[str, Middleware]:
 
 @lru_cache(4096)
 def _read_all(labels: Pairs) -> Routing:
+    if not labels:
+        return Routing()
+    from stackd.spec.routing.labels import routing_in  # lazy import: most services have no labels
+
     try:
         found = routing_in(dict(labels))
         encode(found.routes)

@@ -134,7 +134,7 @@ def test_exception_in_one_services_routing_labels_drops_only_that_services_route
     parse: Callable[..., LabelRoutes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(routes, "routes_in", parse)
-    monkeypatch.setattr(routes, "routing_in", parse)
+    monkeypatch.setattr("stackd.spec.routing.labels.routing_in", parse)
     cluster = ToyCluster()
     good = ("good", a_spec(), settings(routes=(Route(host="a.test", port=80),)))
     cluster.deploy(good, ("bad", a_spec(), settings(labels=pairs({"caddy": f"{id(parse)}.test"}))))

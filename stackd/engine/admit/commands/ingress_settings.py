@@ -10,7 +10,6 @@ from stackd.engine.admit.inputs import IngressChanges
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster
-from stackd.spec.routing.default_rule import check_default_rule
 from stackd.spec.routing.traefik_middlewares import PREFIX
 from stackd.spec.routing.values import network
 
@@ -55,6 +54,8 @@ def _trusted_proxies(present: tuple[str, ...], changes: IngressChanges) -> tuple
 
 
 def _default_rule(template: str) -> str:
+    from stackd.spec.routing.default_rule import check_default_rule  # lazy import: few clusters have a default rule
+
     try:
         if template:
             check_default_rule(template)
