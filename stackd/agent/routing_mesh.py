@@ -16,6 +16,7 @@ import msgspec
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
 from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
+from stackd.engine.state.tunnel_stage import MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.kernel import sock_diag
 from stackd.net.routing_mesh.desired_state import NO_MESH, NodeMeshPorts
@@ -86,7 +87,8 @@ class RoutingMeshNode:
         if self._mesh is not None or (self._owner is not None and OVERLAY_FEATURE in description.features):
             description = msgspec.structs.replace(description, features=(*description.features, address_feature()))
         if self._mesh is not None and SHARES_PORTS in description.features and ON_ONE_ADDRESS not in description.features:
-            return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
+            path = MESH_IN_TUNNEL if self._mesh.uses_tunnel else MESH_IN_CLEAR_TEXT
+            return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE, path))
         if OVERLAY_FEATURE not in description.features:
             return description  # the executor reports why its networks are limited
         if self._obstacle:
@@ -110,6 +112,10 @@ class RoutingMeshNode:
     @property
     def desired(self) -> NodeMeshPorts:
         return self._mesh.desired if self._mesh is not None else NO_MESH
+
+    @property
+    def uses_tunnel(self) -> bool:
+        return self._mesh is not None and self._mesh.uses_tunnel
 
     def set_dead_hosts(self, hosts: frozenset[str]) -> None:
         if self._mesh is not None:

@@ -14,6 +14,7 @@ import msgspec
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import Record
 from stackd.engine.state.model import AttachedContainer
+from stackd.engine.state.tunnel_stage import TunnelStage
 
 
 class NetworkMember(Record):
@@ -123,12 +124,43 @@ class DesiredNetwork(Record):
         return any(":" in subnet.subnet for subnet in self.subnets)
 
 
+class TunnelHost(Record):
+    """A node's addresses in a cluster that encrypts all traffic.
+
+    - `host`: the address by which other messages name the node.
+    - `address`: its address inside the tunnel, of the same IP version.
+    - `endpoint`: its real address, outside the tunnel.
+    """
+
+    host: str
+    address: str
+    endpoint: str
+
+
 class WireGuardPeer(Record):
     """A node that supports WireGuard: its address, its public key and, during a key rotation, its `next` public key."""
 
     host: str
     key: str
     next: str = ""
+    tunnel: TunnelHost | None = None
+    """None unless the cluster encrypts all traffic, or is about to."""
+
+    @property
+    def endpoint(self) -> str:
+        """Return the address to which WireGuard's own packets for the node are sent."""
+        return self.tunnel.endpoint if self.tunnel is not None else self.host
+
+
+class DesiredEncryption(Record):
+    """The WireGuard peers, including this node, the number of requested key rotations, and the cluster's stage."""
+
+    peers: tuple[WireGuardPeer, ...] = ()
+    key_round: int = 0
+    stage: TunnelStage = TunnelStage.OFF
+
+
+NO_ENCRYPTION = DesiredEncryption()
 
 
 class NodeNetworks(Record, tag="node-networks"):
@@ -140,6 +172,7 @@ class NodeNetworks(Record, tag="node-networks"):
     - `peers`: the nodes of encrypted networks, including this one. None means unchanged.
     - `guests`: the node's standalone containers that are attached to networks. None means unchanged.
     - `key_round`: the number of WireGuard key rotations requested so far; sent along with `peers`.
+    - `tunnel_stage`: how far the cluster is in encrypting all traffic; sent along with `peers`.
     """
 
     generation: int
@@ -149,6 +182,7 @@ class NodeNetworks(Record, tag="node-networks"):
     peers: tuple[WireGuardPeer, ...] | None = None
     guests: tuple[AttachedContainer, ...] | None = None
     key_round: int = 0
+    tunnel_stage: TunnelStage = TunnelStage.OFF
 
 
 class NetworkObservation(Record):

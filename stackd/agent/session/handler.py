@@ -91,6 +91,8 @@ class NodeSessionHandler:
                     if message.peers:
                         group.create_task(self._report_keys())
                 case NodeMeshPorts():
+                    if message.complete and (message.tunnel is not None) != self.networking.mesh.uses_tunnel:
+                        group.create_task(self._report_mesh())
                     self.networking.mesh.apply(message)
                 case NodeIngress():
                     self.networking.ingress.apply(message)
@@ -125,4 +127,9 @@ class NodeSessionHandler:
         heartbeat, because other nodes are waiting for it.
         """
         await self.networking.networks.wait_applied()
+        self.heartbeats.describe_now()
+
+    async def _report_mesh(self) -> None:
+        """Report at once that the routing mesh has moved into or out of the tunnel, because the next stage waits for it."""
+        await self.networking.mesh.wait_applied()
         self.heartbeats.describe_now()

@@ -194,6 +194,8 @@ class NodeConfig(Record, tag="standing"):
     renew_within_ns: Duration | None = None
     probe_peers: ProbePeers = ProbePeers()
     log_retention: LogRetention = LogRetention()
+    warns_of_clear_text: bool = False
+    """The node talks to others over public addresses, and nobody has turned the encryption on or off."""
 
 
 class Welcome(Record, tag="welcome"):

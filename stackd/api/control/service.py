@@ -260,6 +260,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `pushed_image_retention_seconds` is the age at which unneeded pushed images are removed, or 0 to keep them.
     - `log_retention_seconds` and `log_max_bytes` limit the logs of removed tasks on each node.
     - `path_mtu` limits the size of the tasks' packets between nodes, with their encapsulation; 0 removes the limit.
+    - `encrypt_traffic` sends all of the tasks' traffic between nodes through WireGuard.
     """
 
     history: int | None = None
@@ -289,6 +290,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     name: str | None = None
     dashboard: str | None = None
     path_mtu: int | None = None
+    encrypt_traffic: bool | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

@@ -9,6 +9,23 @@ from stackd.api.views.ingress import IngressSettingsView
 from stackd.api.views.volumes import BackupView
 
 
+class EncryptionView(View, frozen=True, kw_only=True):
+    """The encryption of all of the tasks' traffic between nodes.
+
+    - `setting`: what a user has asked for, or None if nobody has decided.
+    - `stage`: "off", "checking", "switching" or "on". Only "on" rules out clear text.
+    - `is_settled`: the stage is the one that the setting asks for.
+    - `waits`: some of the nodes that the next stage waits for, each with its reason.
+    - `hint`: what a user must do for the switch to continue, or "".
+    """
+
+    setting: bool | None
+    stage: str
+    is_settled: bool
+    waits: tuple[str, ...] = ()
+    hint: str = ""
+
+
 class ClusterView(View, frozen=True, kw_only=True):
     """The cluster's settings.
 
@@ -47,6 +64,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     name: str = ""
     dashboard_url: str = ""
     path_mtu: int = 0
+    encryption: EncryptionView | None = None
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

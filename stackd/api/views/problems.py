@@ -10,6 +10,9 @@ ACT, KNOW = "act", "know"
 NETWORK_PROBLEM = "network"
 """The `kind` of a problem with a node's networks or executor, such as a blocked path or a reduced mode."""
 
+CLEAR_TEXT = "net.encryption.off"
+"""The `code` of the problem that the tasks' traffic crosses public networks unencrypted."""
+
 
 class ProblemView(View, frozen=True, kw_only=True):
     """A problem in the cluster. `what` and `why` together form a sentence.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.cluster import JoinTokenResponse
 from stackd.api.node import LocalNodeView
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.api.views import ClusterInfoView, ClusterView, IngressSettingsView
+from stackd.api.views import ClusterInfoView, ClusterView, EncryptionView, IngressSettingsView
 from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details
@@ -62,6 +62,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Task logs": _log_retention(settings) if settings.log_max_bytes else "",
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Path MTU": f"at most {settings.path_mtu} bytes" if settings.path_mtu else "",
+        "Encryption": _encryption(settings.encryption),
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         **_ingress(settings.ingress),
@@ -70,6 +71,15 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Images": f"pushed images are kept for {human_duration(retention).lower()}, or longer if needed" if retention else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
+
+
+def _encryption(encryption: EncryptionView | None) -> str:
+    if encryption is None or encryption.setting is None:
+        return ""
+    word = "on" if encryption.setting else "off"
+    if encryption.is_settled:
+        return f"{word} for the tasks' traffic between nodes"
+    return f"turning {word} ({encryption.stage}): {'; '.join(encryption.waits)}"
 
 
 def _log_retention(settings: ClusterView) -> str:

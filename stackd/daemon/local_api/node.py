@@ -40,7 +40,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
 from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, join
-from stackd.api.views import AttachmentView, rfc3339
+from stackd.api.views import AttachmentView, ProblemView, rfc3339
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
@@ -59,11 +59,13 @@ from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.identity import Identity
+from stackd.engine.state.encryption import REQUIREMENTS_HINT
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import Principal, PrincipalKind, Role
-from stackd.manager.core.local_problems import local_problems
+from stackd.manager.core.local_problems import clear_text_problem, local_problems
 from stackd.net.constants import WIREGUARD_PORT
+from stackd.net.overlay.encryption import encryption_obstacle
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -113,8 +115,16 @@ class NodeHandlers:
             certificate_until=rfc3339(credentials.presented.not_after) if credentials else None,
             message=await self._waiting_for(role) if role is not None else "its role change to finish",
             doing=self._progress,
-            problems=tuple(local_problems(description)) if (description := self._supervisor.description) else (),
+            problems=self._problems(),
         )
+
+    def _problems(self) -> tuple[ProblemView, ...]:
+        if (description := self._supervisor.description) is None:
+            return ()
+        problems = tuple(local_problems(description))
+        if self._supervisor.warns_of_clear_text:
+            return (*problems, clear_text_problem())
+        return problems
 
     async def _waiting_for(self, role: base.Role) -> str:
         """Describe what keeps this node from working normally, for its status output, or return "". A missing Raft leader takes
@@ -150,6 +160,9 @@ class NodeHandlers:
             check_free(addresses.listen)
             data_path_address = resolve_data_path(request.data_path_address)
             _check_data_path_port(request.data_path_port, is_new=state == base.IDLE)
+            if request.encrypt_traffic and (obstacle := await asyncio.to_thread(encryption_obstacle)):
+                text = f"cannot encrypt the traffic of this node: {obstacle}"
+                raise Refused("cluster.encryption.unsupported", text, hint=REQUIREMENTS_HINT)
             if request.root:
                 await load_manager_code()
                 from stackd.manager.auth.issuer import check_root
@@ -272,6 +285,7 @@ class NodeHandlers:
             availability=request.availability,
             listen_error=_listen_error(listen),
             knows_data_path_port=True,
+            encryption_error=await asyncio.to_thread(encryption_obstacle),
         )
         last: StackdError | None = None
         for address in _join_addresses(request.manager):
@@ -317,6 +331,9 @@ class NodeHandlers:
         role = self._supervisor.role
         assert is_manager(role)
         identity, manager, now = self._data_dir.identity, role.manager, self._supervisor.clock.now()
+        if request.encrypt_traffic is not None:
+            setting = UpdateCluster(principal=caller.principal, encrypts_traffic=request.encrypt_traffic)
+            accepted(await manager.writer.submit(setting))
         authority = self._authority(self._data_dir.open_keys(self._supervisor.unlock_key), request)
         accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))
         if identity.data_path_port:

@@ -134,6 +134,8 @@ class Supervisor:
         """The asyncio tasks that run the node's agent and renew its certificate. They keep running when the node is promoted or
         demoted.
         """
+        self.warns_of_clear_text = False
+        """True if the leader has said that this node's traffic crosses public networks unencrypted."""
         self.welcomed = asyncio.Event()
         """Set once a manager has sent this node its configuration."""
         self._failure: StackdError | None = None
@@ -523,6 +525,7 @@ class Supervisor:
         if self.membership is not None:
             self.membership.renewal.apply_config(config)
             self.membership.manager_client.on_welcome()
+        self.warns_of_clear_text = config.warns_of_clear_text
         self.welcomed.set()
 
     def _on_goodbye(self, goodbye: Goodbye) -> None:

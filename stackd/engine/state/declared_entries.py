@@ -39,6 +39,7 @@ def stored_entries(view: View) -> dict[str, Any]:
             "history": cluster.history_limit,
             "addresses": {"pools": cluster.address_pools, "mask_length": cluster.subnet_bits},
             "path_mtu": cluster.path_mtu,
+            "encrypt_traffic": cluster.encrypts_traffic,
             "cert_expiry": view.authority and view.authority.certificate_life_ns,
             "allow": cluster.allowed,
             "backup": cluster.backup,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from ipaddress import ip_address
+from functools import lru_cache
+from ipaddress import ip_address, ip_network
 
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, LEVEL_9_SPECS, OVERLAY_FEATURE
 from stackd.engine.state.status import NodeStatus
 
 ADDRESSES = "addresses="
@@ -19,11 +20,32 @@ MAX_ADDRESSES = 64
 addresses are preferred, since the kernel lists them first.
 """
 
+_PRIVATE_NETWORKS = tuple(
+    map(
+        ip_network,
+        ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "169.254.0.0/16", "fc00::/7", "fe80::/10"),
+    )
+)
+"""The ranges of LANs and VPNs: RFC 1918, RFC 6598 (which Tailscale uses), RFC 4193 and the link-local ones."""
+
 
 def host_of(status: NodeStatus | None) -> str:
-    """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
+    """Return the address by which other nodes know the host of a node's tasks, or "" if they cannot reach them."""
     if status is None or not {CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE} <= set(status.description.features):
         return ""
+    return data_path_name_of(status)
+
+
+def data_path_name_of(status: NodeStatus) -> str:
+    """Return the IP address that stands for a node in the networks, the routing mesh and the probes of other nodes, or "".
+
+    It is the node's real address, unless that is a router's, which may change or be shared. An older node gets none in a
+    cluster that encrypts all traffic, because it would send in clear text.
+    """
+    if status.tunnel_address and LEVEL_9_SPECS not in status.description.features:
+        return ""
+    if status.is_named_by_tunnel:
+        return status.tunnel_address
     return data_path_address_of(status)
 
 
@@ -68,3 +90,10 @@ def is_behind_nat(status: NodeStatus) -> bool:
     if not own or not address or len(own) >= MAX_ADDRESSES:
         return False
     return address not in own
+
+
+@lru_cache(2048)
+def is_public(host: str) -> bool:
+    """Return True if traffic to a node's IP address may cross the internet."""
+    address = ip_address(host)
+    return not any(address in network for network in _PRIVATE_NETWORKS)

@@ -53,6 +53,8 @@ class NodeStatus(Record, tag="node-status"):
     - `host_answers`: the node is down, but only its daemon is silent. Only nodes with data or a proxy are probed.
     - `host_lost_at`: the time at which such a host ceased to answer, or 0.
     - `is_daemon_stopping`: the daemon has announced that it exits, and leaves its tasks running.
+    - `tunnel_address`: its stable address inside the WireGuard tunnel, or "" while the cluster doesn't encrypt all traffic.
+    - `is_named_by_tunnel`: other nodes know it by that address, because its real one belongs to a NAT router.
     """
 
     id: NodeId
@@ -71,6 +73,8 @@ class NodeStatus(Record, tag="node-status"):
     host_answers: Annotated[bool, since(7)] = False
     host_lost_at: Annotated[Instant, since(8)] = Instant(0)
     is_daemon_stopping: Annotated[bool, since(9)] = False
+    tunnel_address: Annotated[str, since(9)] = ""
+    is_named_by_tunnel: Annotated[bool, since(9)] = False
 
     @property
     def key(self) -> str:

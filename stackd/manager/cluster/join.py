@@ -22,7 +22,9 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import AdmitNode, Rejected
 from stackd.engine.state.declared_entries import declaration
+from stackd.engine.state.encryption import OLD_VERSION, REQUIREMENTS_HINT, target_stage
 from stackd.engine.state.model import Node
+from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import Availability, Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, effective_role
@@ -73,6 +75,7 @@ class JoinHandlers:
         if (port := self._data_path_port()) and not request.knows_data_path_port:
             text = f"cannot join: the cluster uses the data path port {port}, which this node's stackd version does not support"
             raise Refused("cluster.join.outdated", text, hint="upgrade stackd on this node")
+        _check_encryption(self._view(), request)
         node_id = node_id_of(request.request)
         return self._response(node_id, await self._admit(node_id, role, entry, request), request.peer)
 
@@ -129,6 +132,14 @@ class JoinHandlers:
         if current_role is None:
             raise StackdError("node.unknown", f"node {node_id} was removed while it was joining")
         return certificate if current_role is role else self._issuer.issue_node(request.request, node_id, current_role)
+
+
+def _check_encryption(view: View, request: JoinRequest) -> None:
+    """Raise Refused if the cluster encrypts all of the tasks' traffic, and the joining node can't."""
+    obstacle = OLD_VERSION if request.encryption_error is None else request.encryption_error
+    if obstacle and target_stage(view) is TunnelStage.ON:
+        text = f"cannot join: the cluster encrypts the tasks' traffic, and node {request.hostname} cannot: {obstacle}"
+        raise Refused("cluster.encryption.unsupported", text, hint=REQUIREMENTS_HINT)
 
 
 def _availability(word: str) -> Availability:

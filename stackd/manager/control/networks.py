@@ -17,6 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
+from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState
@@ -24,6 +25,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import is_running
 from stackd.manager.networks.probe_peers import blocked_paths
+from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import vip_backends
 from stackd.net.overlay.local_status import LocalTaskStatus, with_local_status
@@ -125,7 +127,8 @@ def _with_blocked_paths(view: View, reports: Iterable[NetworkNodeView]) -> Itera
         network = view.networks.get(one.network)
         path = ENCRYPTED if network is not None and network.spec.is_encrypted else OVERLAY
         senders = (node_name(view, sender.id) for sender in silent.get((path, one.node), ()))
-        faults = (f"receives nothing from {name} on {port_of(path)}/udp" for name in senders if (one.network, name) in by_place)
+        port = WIREGUARD_PORT if current_stage(view).sends_in_tunnel else port_of(path)
+        faults = (f"receives nothing from {name} on {port}/udp" for name in senders if (one.network, name) in by_place)
         yield msgspec.structs.replace(one, faults=(*one.faults, *faults))
 
 

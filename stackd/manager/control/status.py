@@ -169,6 +169,7 @@ class StatusHandlers:
             address_pools=request.address_pools,
             subnet_bits=request.subnet_bits,
             path_mtu=request.path_mtu,
+            encrypts_traffic=request.encrypt_traffic,
             allow=request.allow,
             disallow=request.disallow,
             acme=updated_acme_settings(

@@ -63,6 +63,7 @@ from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUp
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.manager.networks.subscriptions import NetworkSubscriptions
+from stackd.manager.networks.tunnel_hosts import with_encryption
 
 log = logging.getLogger(__name__)
 
@@ -332,7 +333,8 @@ class Dispatcher:
 
     def _node_config(self, node_id: NodeId) -> NodeConfig:
         config = node_config(self._view, node_id, self._managers)
-        return msgspec.structs.replace(config, probe_peers=self._probe_ring.peers_of(node_id))
+        config = msgspec.structs.replace(config, probe_peers=self._probe_ring.peers_of(node_id))
+        return with_encryption(self._view, config, self._directory.endpoints.tunnel)
 
     def retain_images(self, names: tuple[str, ...]) -> None:
         """Tell all connected nodes which images they must not garbage-collect."""

@@ -13,8 +13,9 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
+from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.groups import has_members
-from stackd.engine.state.model import AttachedContainer, Service, Task
+from stackd.engine.state.model import AttachedContainer, Cluster, Service, Task
 from stackd.engine.state.network_keys import active_key, pending_key
 from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.slot_volumes import with_slot
@@ -23,13 +24,15 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.template_values import TaskIdentity, template_values
 from stackd.engine.state.traffic import takes_traffic
+from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
+from stackd.manager.networks.tunnel_hosts import TunnelHosts
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
-from stackd.net.overlay.wireguard import tunnel_address
+from stackd.net.overlay.wireguard_config import tunnel_address
 from stackd.spec.stack import TaskSpec
 from stackd.spec.template import TemplateError, parse, render
 
@@ -50,6 +53,11 @@ services.
 KEYS: MemberKey = (ServiceId(""), TaskId("keys"))
 """Used in place of a (service, task) key in a change record, to say that a node's WireGuard keys changed. That affects all
 encrypted networks but not the tasks on them.
+"""
+
+EVERY_NODE = NetworkId("")
+"""Used in place of a network's ID in a change record, to say that the tunnel for all traffic changed. That affects every
+node.
 """
 
 Change = tuple[NetworkId, MemberKey]
@@ -109,6 +117,9 @@ class ClusterEndpoints:
         """Each node's current and next WireGuard public key."""
         self._encrypted: dict[NetworkId, bool] = {}
         self._down: set[NodeId] = set()
+        self._peers: tuple[WireGuardPeer, ...] | None = None
+        self._stage = current_stage(view)
+        self.tunnel = TunnelHosts()
         self._members = MemberIndex()
         self.proxy_endpoints = ProxyEndpoints(view)
         for status in view.node_statuses.values():
@@ -117,11 +128,15 @@ class ClusterEndpoints:
     @property
     def peers(self) -> tuple[WireGuardPeer, ...]:
         """Return the nodes that have a WireGuard key."""
-        return tuple(
-            WireGuardPeer(host=self._hosts[node], key=key, next=coming)
-            for node, (key, coming) in sorted(self._keys.items())
-            if node in self._hosts
-        )
+        if self._peers is None:
+            self._peers = tuple(filter(None, map(self._peer, sorted(self._keys))))
+        return self._peers
+
+    def _peer(self, node_id: NodeId) -> WireGuardPeer | None:
+        if node_id not in self._keys or node_id not in self._hosts:
+            return None
+        key, coming = self._keys[node_id]
+        return WireGuardPeer(host=self._hosts[node_id], key=key, next=coming, tunnel=self.tunnel.by_node.get(node_id))
 
     def _host(self, node_id: NodeId, network: NetworkId) -> str:
         """Return the address at which other nodes reach a node's tasks on a network, or "" if they cannot."""
@@ -167,6 +182,9 @@ class ClusterEndpoints:
                     tasks[row.id] = None
                 case NodeStatus():
                     changed |= self._update_node(row.id)
+                case Cluster() if row.tunnel_stage is not self._stage:
+                    self._stage = row.tunnel_stage
+                    changed.add((EVERY_NODE, KEYS))
                 case _:
                     pass
         for table, key in changes.deletes:
@@ -199,6 +217,16 @@ class ClusterEndpoints:
         )
 
     def _update_node(self, node_id: NodeId) -> set[Change]:
+        before = self._peer(node_id)
+        self.tunnel.update(node_id, self._view.node_statuses.get(node_id))
+        changed = self._update_host(node_id)
+        if self._peer(node_id) != before:
+            self._peers = None
+            if self._stage is not TunnelStage.OFF:
+                changed.add((EVERY_NODE, KEYS))
+        return changed
+
+    def _update_host(self, node_id: NodeId) -> set[Change]:
         status = self._view.node_statuses.get(node_id)
         host, keys, down = host_of(status), (active_key(status), pending_key(status)), is_down(status)
         former = self._keys.get(node_id, ("", ""))

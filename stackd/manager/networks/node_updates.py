@@ -13,15 +13,18 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.limited_access import limited_deployers
 from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, User
 from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.ownership import is_preview
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
+from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import (
+    EVERY_NODE,
     ITSELF,
     KEYS,
     WHOLE,
@@ -38,13 +41,14 @@ from stackd.manager.networks.endpoints import (
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE, PROXY_SERVICE_ID, proxy_memberships, proxy_task_id
 from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.net.desired_state import (
+    NO_ENCRYPTION,
+    DesiredEncryption,
     DesiredNetwork,
     DesiredNetworks,
     NetworkMember,
     NetworkService,
     NodeNetworks,
     Subnet,
-    WireGuardPeer,
     merge_update,
 )
 
@@ -223,7 +227,7 @@ class NodeNetworkUpdates:
         self._directory = directory
         self._generation = 0
         self._own = MemberIndex()
-        self._sent_peers: tuple[tuple[WireGuardPeer, ...], int] = ((), 0)
+        self._sent_peers = NO_ENCRYPTION
         self._sent_containers: tuple[AttachedContainer, ...] = ()
         self._sent: set[NetworkId] = set()
         self._changed: set[Change] = set()
@@ -260,7 +264,7 @@ class NodeNetworkUpdates:
             self._update_task(guest)
         ours = self._own.networks & changed.keys()
         self._changed.update((network, part) for network in ours for part in changed[network] if part != KEYS)
-        return bool(ours)
+        return bool(ours) or EVERY_NODE in changed
 
     def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
         """Return the next incremental network message for the agent, or None if nothing differs. It covers the changes passed
@@ -284,12 +288,15 @@ class NodeNetworkUpdates:
             return None
         return self._message(complete=False, networks=networks, dropped=dropped)
 
-    def _peers(self) -> tuple[tuple[WireGuardPeer, ...], int]:
-        """Return the WireGuard peers and the key rotation counter, or nothing if the node has no encrypted network."""
+    def _peers(self) -> DesiredEncryption:
+        """Return the WireGuard peers and the state of their keys, or nothing if the node has no traffic to encrypt."""
+        cluster = self._view.cluster
+        stage = current_stage(self._view)
         heads = (self._directory.network(network) for network in self._own.networks)
-        if not any(head is not None and head.encrypted for head in heads):
-            return (), 0
-        return self._directory.endpoints.peers, self._view.cluster.key_round if self._view.cluster is not None else 0
+        if stage is TunnelStage.OFF and not any(head is not None and head.encrypted for head in heads):
+            return NO_ENCRYPTION
+        key_round = cluster.key_round if cluster is not None else 0
+        return DesiredEncryption(peers=self._directory.endpoints.peers, key_round=key_round, stage=stage)
 
     def _containers(self) -> tuple[AttachedContainer, ...]:
         return tuple(sorted(self._view.attached_containers_on(self._node_id), key=lambda guest: guest.id))
@@ -306,7 +313,7 @@ class NodeNetworkUpdates:
         self._generation += 1
         known = tuple(network for network in networks if network is not None)
         before, self._sent_peers = self._sent_peers, self._peers()
-        (peers, key_round), peers_changed = self._sent_peers, complete or self._sent_peers != before
+        peers_changed = complete or self._sent_peers != before
         previous_containers, self._sent_containers = self._sent_containers, self._containers()
         guests = self._sent_containers if complete or self._sent_containers != previous_containers else None
         return NodeNetworks(
@@ -314,9 +321,10 @@ class NodeNetworkUpdates:
             complete=complete,
             networks=known,
             dropped=dropped,
-            peers=peers if peers_changed else None,
+            peers=self._sent_peers.peers if peers_changed else None,
             guests=guests,
-            key_round=key_round,
+            key_round=self._sent_peers.key_round,
+            tunnel_stage=self._sent_peers.stage,
         )
 
     def _whole(self, network: NetworkId) -> DesiredNetwork | None:

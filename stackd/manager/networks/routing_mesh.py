@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.model import Cluster, Task
-from stackd.engine.state.node_addresses import data_path_address_of
+from stackd.engine.state.node_addresses import data_path_name_of
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.traffic import takes_traffic
@@ -20,6 +21,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.senders import VxlanSenders
+from stackd.manager.networks.tunnel_hosts import TunnelHosts
 from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
@@ -51,6 +53,8 @@ class MeshPorts:
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
         self._services: dict[PortKey, str] = {}
         self._senders = VxlanSenders()
+        self._tunnel = TunnelHosts()
+        self._uses_tunnel = current_stage(view).sends_in_tunnel
         self._path_mtu = view.cluster.path_mtu if view.cluster is not None else 0
         self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._waiting_ports = self._find_waiting_ports()
@@ -79,6 +83,9 @@ class MeshPorts:
                 tasks[TaskId(key)] = None
             elif table == "node_statuses":
                 changed |= self._update_node(NodeId(key))
+        if (uses_tunnel := current_stage(self._view).sends_in_tunnel) != self._uses_tunnel:
+            self._uses_tunnel = uses_tunnel
+            changed.add(ALL)
         for task_id in tasks:
             changed |= self._update_task(task_id)
         if self._waiting.notice(changes) or any(isinstance(row, Endpoint) for row in changes.puts):
@@ -104,6 +111,7 @@ class MeshPorts:
             entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
             waiting=self._waiting_ports,
             path_mtu=self._path_mtu,
+            tunnel=tuple(self._tunnel.by_host.values()) if complete and self._uses_tunnel else None,
         )
 
     def _mesh_port(self, port_key: PortKey) -> MeshPort:
@@ -115,6 +123,7 @@ class MeshPorts:
         status = self._view.node_statuses.get(node_id)
         host, down = _host_of(status), is_down(status)
         has_new_addresses = self._senders.update(node_id, status)
+        has_new_addresses |= self._tunnel.update(node_id, status)
         if (self._hosts.get(node_id, ""), node_id in self._down) == (host, down):
             return {ALL} if has_new_addresses else set()
         (self._down.add if down else self._down.discard)(node_id)
@@ -171,5 +180,5 @@ def _host_of(status: NodeStatus | None) -> str:
     """Return the address to which other nodes forward mesh traffic, or "" if they cannot. The mesh is IPv4 only."""
     if status is None or ROUTING_MESH_FEATURE not in status.description.features:
         return ""
-    address = data_path_address_of(status)
+    address = data_path_name_of(status)
     return "" if ":" in address else address

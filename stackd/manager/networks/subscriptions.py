@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Set
 
 from stackd.base.ids import NetworkId, NodeId
+from stackd.manager.networks.endpoints import EVERY_NODE
 from stackd.manager.networks.node_updates import Changed
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID
 
@@ -32,6 +33,8 @@ class NetworkSubscriptions:
         """Return the nodes that the changes may affect. A change of an ingress proxy's address goes to all `connected` nodes,
         because it may attach a node to a network that it doesn't use yet.
         """
+        if EVERY_NODE in changed:
+            return connected
         if any(service == PROXY_SERVICE_ID for parts in changed.values() for service, _ in parts):
             return connected
         return sorted({node_id for network in changed for node_id in self._nodes.get(network, ())})

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 from stackd.api.views import NETWORK_PROBLEM, ProblemView
 from stackd.engine.allocate.networks import hidden_routes
-from stackd.engine.state.node_addresses import host_of
+from stackd.engine.state.node_addresses import data_path_address_of
+from stackd.engine.state.tunnel_stage import TUNNEL_PATH
 from stackd.engine.state.view import View
 from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_problem
 from stackd.manager.core.lookup import node_name
@@ -16,13 +17,14 @@ from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
 from stackd.manager.views.nodes import node_warnings
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.net.firewall.commands import Firewall
-from stackd.net.probes.advice import how_to_open, port_of
+from stackd.net.probes.advice import carrier_of, how_to_open, port_of
 from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES
 
 _EFFECTS = {
     OVERLAY: "tasks on these nodes cannot reach each other, and published ports lose connections",
     ENCRYPTED: "tasks on encrypted networks cannot reach each other between these nodes",
     MESH: "published ports lose the connections that are forwarded between these nodes",
+    TUNNEL_PATH: "the encryption of the tasks' traffic cannot be turned on",
 }
 
 
@@ -62,8 +64,9 @@ def _path_problem(view: View, blocked: BlockedPath) -> ProblemView:
     receiver, description = node_name(view, blocked.receiver.id), blocked.receiver.description
     first, others = blocked.senders[0], len(blocked.senders) - 1
     senders = node_name(view, first.id) + (f" and {others} other nodes" if others else "")
-    where = "through the routing mesh" if blocked.path == MESH else f"on {port_of(blocked.path)}/udp"
-    advice = how_to_open(blocked.path, Firewall(description.firewall, description.firewall_chain), host_of(first))
+    carrier = carrier_of(blocked.path, description)
+    where = "through the routing mesh" if blocked.path == MESH else f"on {port_of(carrier)}/udp"
+    advice = how_to_open(carrier, Firewall(description.firewall, description.firewall_chain), data_path_address_of(first))
     return ProblemView(
         level=ACT,
         kind=NETWORK_PROBLEM,

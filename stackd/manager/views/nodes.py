@@ -18,6 +18,7 @@ from stackd.engine.state.values import Availability, ManagerStatus, NodeState, N
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
+from stackd.manager.views.encryption import encryption_view
 from stackd.manager.views.ingress import ingress_settings_view
 from stackd.manager.views.members import awaited_by_drain
 from stackd.manager.volumes.views import backup_view
@@ -108,6 +109,7 @@ def cluster_view(view: View) -> ClusterView:
         address_pools=cluster.address_pools,
         subnet_bits=cluster.subnet_bits,
         path_mtu=cluster.path_mtu,
+        encryption=encryption_view(view),
         allowed=cluster.allowed,
         acme_email=cluster.acme.email if cluster.acme is not None else "",
         acme_directory=cluster.acme.directory if cluster.acme is not None else "",

@@ -25,6 +25,7 @@ from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.dashboard_host import dashboard_problems
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
+from stackd.manager.views.encryption import encryption_problems
 from stackd.manager.views.failures import link_failures
 from stackd.manager.views.host_groups import split_group_problems
 from stackd.manager.views.image_lookups import lookup_problems
@@ -65,6 +66,7 @@ FINDERS = (
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),
+    Finder("encryption", lambda view, _now: encryption_problems(view)),
     Finder("placement", lambda view, _now: split_group_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),

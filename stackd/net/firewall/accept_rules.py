@@ -92,3 +92,6 @@ def _needed_rules(host: HostInterfaces) -> Iterator[AcceptRule]:
     for device in host.wireguard_devices:  # decrypted packets pass the firewall a second time
         yield AcceptRule(Hook.INPUT, 6, device, Traffic.VXLAN)
         yield AcceptRule(Hook.OUTPUT, 6, device, Traffic.VXLAN, is_outgoing=True)
+        if host.has_ipv4_route(device):
+            yield AcceptRule(Hook.INPUT, 4, device, Traffic.VXLAN)
+            yield AcceptRule(Hook.OUTPUT, 4, device, Traffic.VXLAN, is_outgoing=True)

@@ -6,8 +6,10 @@ Nothing is made permanent and firewalld is never reloaded, because a reload disc
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 
+from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.net.constants import TUNNEL_NETWORK, vxlan_port
 from stackd.net.firewall.commands import rich_rule
 from stackd.net.firewall.nftables import NftablesTable
@@ -25,11 +27,19 @@ def configure(table: NftablesTable, host: HostInterfaces, bridges: Sequence[str]
     what is missing. Return True if any was added. Raises OSError.
     """
     options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host, bridges)]
-    if host.wireguard_devices and not table.mentions(str(TUNNEL_NETWORK.network_address)):
-        options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_NETWORK), vxlan_port(), 'udp')}")
+    missing = [network for network in _tunnel_networks(host) if not table.mentions(str(network.network_address))]
+    options += [f"--add-rich-rule={rich_rule(str(network), vxlan_port(), 'udp')}" for network in missing]
     for option in options:
         run_program("firewall-cmd", option)
     return bool(options)
+
+
+def _tunnel_networks(host: HostInterfaces) -> Iterator[IPv4Network | IPv6Network]:
+    """Yield the address ranges that the host uses inside WireGuard."""
+    if host.wireguard_devices:
+        yield TUNNEL_NETWORK
+    if any(map(host.has_ipv4_route, host.wireguard_devices)):
+        yield TUNNEL_ADDRESSES
 
 
 def _interfaces_to_bind(table: NftablesTable, host: HostInterfaces, bridges: Sequence[str]) -> Iterator[str]:

@@ -36,12 +36,17 @@ class HostInterfaces:
     @property
     def task_bridges(self) -> tuple[str, ...]:
         """Return the names of the bridges that stackd daemons on this host have made for tasks run without Docker."""
-        return tuple(link.name for link in self.links if _is_own(link) and link.name != MESH_DEVICE)
+        return tuple(link.name for link in self.links if _is_own(link) and not _is_tunnel(link))
 
     @property
     def wireguard_devices(self) -> tuple[str, ...]:
         """Return the names of the WireGuard devices that carry stackd's encrypted networks."""
         return tuple(link.name for link in self.links if link.name.startswith(WIREGUARD_DEVICE_PREFIX))
+
+    def has_ipv4_route(self, name: str) -> bool:
+        """Return True if an IPv4 route leads through the interface with this name."""
+        indexes = {link.index for link in self.links if link.name == name}
+        return any(route.index in indexes for route in self.routes)
 
     @property
     def uplinks(self) -> tuple[Link, ...]:
@@ -72,4 +77,8 @@ class HostInterfaces:
 
 
 def _is_own(link: Link) -> bool:
-    return link.alias.startswith(OWNER_ALIAS) or link.name == MESH_DEVICE or link.name.removeprefix("stackd").isdecimal()
+    return link.alias.startswith(OWNER_ALIAS) or _is_tunnel(link) or link.name.removeprefix("stackd").isdecimal()
+
+
+def _is_tunnel(link: Link) -> bool:
+    return link.name == MESH_DEVICE or link.name.startswith(WIREGUARD_DEVICE_PREFIX)

@@ -45,6 +45,8 @@ _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_METRICS, _RTA_TABLE = 1, 4
 _RTAX_MTU, _RTM_TYPE_OFFSET = 2, 7
 _RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST, _FR_ACT_TO_TBL = 254, 2, 4, 1, 1
 _RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK = 0, 253
+_RTN_UNREACHABLE = 7
+_LAST_METRIC = 65535
 _RECEIVE_BYTES = 1 << 16
 
 _UP = {"flags": _IFF_UP, "change": _IFF_UP}
@@ -265,6 +267,11 @@ class Netlink(NetlinkSocket):
         fields = {"family": family, "prefixlen": interface.network.prefixlen, "flags": flags, "index": index}
         self.request("RTM_NEWADDR", CREATE_NEW, fields, IFA_LOCAL=str(interface.ip), IFA_ADDRESS=str(interface.ip))
 
+    def delete_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
+        family = socket.AF_INET if interface.version == 4 else socket.AF_INET6
+        fields = {"family": family, "prefixlen": interface.network.prefixlen, "index": index}
+        self.request("RTM_DELADDR", ACK, fields, IFA_LOCAL=str(interface.ip), IFA_ADDRESS=str(interface.ip))
+
     def add_subnet_route(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
         """Add the route to an address's own subnet, in the form that the kernel creates along with the address."""
         is_v4, subnet = interface.version == 4, interface.network
@@ -272,6 +279,18 @@ class Netlink(NetlinkSocket):
         fields = {"family": family, "dst_len": subnet.prefixlen, "proto": _RTPROT_KERNEL, "scope": scope, "type": _RTN_UNICAST}
         source = str(interface.ip) if is_v4 else None
         self.request("RTM_NEWROUTE", CREATE_NEW, fields, RTA_DST=str(subnet.network_address), RTA_OIF=index, RTA_PREFSRC=source)
+
+    def add_unreachable_route(self, network: IPv4Network | IPv6Network) -> None:
+        """Refuse the packets for a network whenever it has no other route, instead of sending them to the default gateway."""
+        self._change_unreachable_route("RTM_NEWROUTE", CREATE_OR_REPLACE, network)
+
+    def delete_unreachable_route(self, network: IPv4Network | IPv6Network) -> None:
+        self._change_unreachable_route("RTM_DELROUTE", ACK, network)
+
+    def _change_unreachable_route(self, kind: str, flags: int, network: IPv4Network | IPv6Network) -> None:
+        family = socket.AF_INET if network.version == 4 else socket.AF_INET6
+        fields = {"family": family, "dst_len": network.prefixlen, "proto": _RTPROT_STATIC, "type": _RTN_UNREACHABLE}
+        self.request(kind, flags, fields, RTA_DST=str(network.network_address), RTA_PRIORITY=_LAST_METRIC)
 
     def add_default_route(self, index: int, gateway: IPv4Address) -> None:
         self.request("RTM_NEWROUTE", CREATE_NEW, _STATIC_ROUTE, RTA_GATEWAY=str(gateway), RTA_OIF=index)

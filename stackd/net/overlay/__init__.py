@@ -15,5 +15,6 @@ tunnel, peers           VXLAN parameters and forwarding entries for remote tasks
 path_mtu                path MTU discovery between nodes
 encryption              the desired state of the encryption between nodes
 wireguard               the WireGuard device and its keys
+wireguard_config        addresses inside the tunnel, and the peers' endpoints
 state_file              the last desired state, on disk
 """

@@ -71,6 +71,8 @@ class OverlayKernel:
         """The encrypted networks, whose MTU must also leave room for WireGuard."""
         self.ipv4_only: frozenset[NetworkId] = frozenset()
         """The networks that are known to have no IPv6 subnet, so that their MTU may be below the minimum of IPv6."""
+        self.encrypts_all = False
+        """True if the other networks go through WireGuard too."""
         self.has_tunnels = False
         """True if the kernel supports VXLAN, so that networks can span nodes. Set by `check_support`."""
         self._sockets: dict[NetworkId, VxlanNetlink] = {}
@@ -227,6 +229,8 @@ class OverlayKernel:
         has_ipv6 = network not in self.ipv4_only
         if network in self.encrypted:
             return inner_mtu(wireguard.payload_mtu(self.outer_mtu), 6, has_ipv6=has_ipv6)
+        if self.encrypts_all:
+            return inner_mtu(wireguard.payload_mtu(self.outer_mtu), self.version, has_ipv6=has_ipv6)
         return inner_mtu(self.outer_mtu, self.version, has_ipv6=has_ipv6)
 
     def _netlink(self, network: NetworkId) -> VxlanNetlink:

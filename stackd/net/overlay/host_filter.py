@@ -2,6 +2,7 @@
 networks or its Docker containers.
 
 A VXLAN socket listens on all interfaces, so packets with an encrypted network's ID are dropped unless WireGuard delivered them.
+In a cluster that encrypts everything, that goes for all IDs, and for outgoing packets too.
 A host on the same LAN can route packets to a container's address, so only replies and connections to published ports are
 forwarded to it. Tasks run without Docker have the same rules in their bridge's table (`ports.rules`).
 """
@@ -13,6 +14,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.net.constants import vxlan_port
 from stackd.net.desired_state import DesiredNetworks
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table
@@ -39,15 +41,19 @@ class HostFilter:
         self._device = wireguard_device
         self._table = FilterTable(_PREFIX + directory.name)
         self._vnis: frozenset[int] = frozenset()
+        self._stage = TunnelStage.OFF
+        self.is_loaded = False
+        """True if the last `load` has succeeded."""
         self._containers: dict[str, tuple[str, ...]] = {}
         self._bridges: dict[str, str] = {}
         """The name of the Docker bridge that has each gateway address."""
         self._last_error = ""
 
-    def set_networks(self, desired: DesiredNetworks) -> None:
-        """Record the VXLAN IDs of the encrypted networks that span nodes, so that the next `load` of the firewall rules drops
-        unencrypted packets for them.
+    def set_networks(self, desired: DesiredNetworks, stage: TunnelStage) -> None:
+        """Record the VXLAN IDs of the encrypted networks that span nodes, and how far the cluster is in encrypting everything,
+        so that the next `load` of the firewall rules drops the packets that should have been encrypted.
         """
+        self._stage = stage
         self._vnis = frozenset(one.vni for one in desired.values() if one.encrypted and tunnel_of(one))
 
     def add_container(self, name: str, namespace: str, gateway: str) -> None:
@@ -73,8 +79,10 @@ class HostFilter:
         """
         addresses = [address for own in self._containers.values() for address in own]
         try:
-            self._table.load(build_filter(self._device, self._vnis, addresses, self._bridges.values()))
+            self._table.load(build_filter(self._device, self._vnis, addresses, self._bridges.values(), self._stage))
+            self.is_loaded = True
         except (OSError, NftFailed) as error:
+            self.is_loaded = False
             self._log_error(error)
 
     def repair(self) -> list[str]:
@@ -108,15 +116,22 @@ class HostFilter:
             log.warning("failed to load the packet filter, other hosts may reach tasks directly: error=%s", error)
 
 
-def build_filter(device: str, vnis: Collection[int], containers: Collection[str], bridges: Collection[str]) -> Filter:
+def build_filter(
+    device: str,
+    vnis: Collection[int],
+    containers: Collection[str],
+    bridges: Collection[str],
+    stage: TunnelStage = TunnelStage.OFF,
+) -> Filter:
     """Return the nftables rules that accept VXLAN packets with the IDs `vnis` only from the WireGuard `device`, and that block
     direct connections from other hosts to the addresses of `containers` on Docker's `bridges`.
     """
+    encrypted = _render_tunnel(device, vnis, stage)
     if not containers:
-        return Filter(_render_encrypted(device, vnis)) if vnis else NO_FILTER
+        return Filter(encrypted)
     local = "".join(f'        iifname "{bridge}" accept\n' for bridge in sorted(set(bridges)))
     definitions = f"""\
-{_render_encrypted(device, vnis) if vnis else ""}\
+{encrypted}\
     set containers4 {{ type ipv4_addr; }}
     set containers6 {{ type ipv6_addr; }}
     chain to_container {{
@@ -136,6 +151,37 @@ def build_filter(device: str, vnis: Collection[int], containers: Collection[str]
     return Filter(definitions, {"containers4": frozenset(containers) - v6, "containers6": v6})
 
 
+def _render_tunnel(device: str, vnis: Collection[int], stage: TunnelStage) -> str:
+    """Return the nftables chains that keep encrypted traffic inside the WireGuard `device`, and tasks out of it."""
+    if not vnis and stage is TunnelStage.OFF:
+        return ""
+    chains = f"""\
+    chain into_tunnel {{
+        type filter hook forward priority filter
+        oifname "{device}" drop
+    }}
+"""
+    if stage is TunnelStage.ON:
+        return chains + _render_no_clear_text(device)
+    if vnis:
+        return chains + _render_encrypted(device, vnis)
+    return chains
+
+
+def _render_no_clear_text(device: str) -> str:
+    """Return the nftables chains that drop every VXLAN packet that arrives or leaves outside the WireGuard `device`."""
+    return f"""\
+    chain input {{
+        type filter hook input priority filter
+        udp dport {vxlan_port()} iifname != "{device}" drop
+    }}
+    chain output {{
+        type filter hook output priority filter
+        udp dport {vxlan_port()} oifname != "{device}" drop
+    }}
+"""
+
+
 def _render_encrypted(device: str, vnis: Collection[int]) -> str:
     """Return the nftables chains that drop VXLAN packets with the IDs `vnis` unless they arrive through the WireGuard `device`.
 
@@ -150,9 +196,5 @@ def _render_encrypted(device: str, vnis: Collection[int]) -> str:
     chain input {{
         type filter hook input priority filter
         udp dport {vxlan_port()} iifname != "{device}" goto unencrypted
-    }}
-    chain into_tunnel {{
-        type filter hook forward priority filter
-        oifname "{device}" drop
     }}
 """

@@ -6,15 +6,15 @@ Not thread-safe. Failed changes are retried by the next drift check.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 
 from stackd.base.ids import NetworkId
-from stackd.net.desired_state import DesiredNetworks, WireGuardPeer
+from stackd.net.desired_state import NO_ENCRYPTION, DesiredEncryption, DesiredNetworks
 from stackd.net.kernel.vxlan import VxlanEntries
 from stackd.net.overlay.apply import OverlayKernel
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.plan import TUNNEL, AddTunnel, RemovePort
-from stackd.net.overlay.tunnel import Tunnel, hosts_of, tunnel_of, version_of, vxlan_entries_of
+from stackd.net.overlay.tunnel import Tunnel, hosts_of, through_wireguard, tunnel_of, version_of, vxlan_entries_of
 
 log = logging.getLogger(__name__)
 
@@ -31,22 +31,30 @@ class VxlanPeers:
         self._hosts: frozenset[str] = frozenset()
         self._applied: dict[NetworkId, VxlanEntries] = {}
         self._errors: dict[NetworkId, str] = {}
+        self._tunnel: Mapping[str, str] | None = None
+        """Each host's address inside WireGuard, or None while plain networks are sent in clear text."""
 
-    def set_desired(self, desired: DesiredNetworks, peers: Sequence[WireGuardPeer] = ()) -> None:
-        """Store the desired networks from the managers. `peers` are the nodes of the encrypted networks."""
+    def set_desired(self, desired: DesiredNetworks, encryption: DesiredEncryption = NO_ENCRYPTION) -> None:
+        """Store the desired networks and their encryption from the managers."""
         self._desired = desired
         self._kernel.encrypted = frozenset(id for id, network in desired.items() if network.encrypted)
         self._kernel.ipv4_only = frozenset(id for id, network in desired.items() if not network.has_ipv6)
         self._paths.limit = max((network.path_mtu for network in desired.values()), default=0)
         plain = frozenset(host for network in desired.values() if not network.encrypted for host in hosts_of(network))
-        self._hosts = plain | {peer.host for peer in peers}
+        peers = encryption.peers if len(encryption.peers) > 1 else ()
+        endpoints = {host: host for host in plain} | {peer.host: peer.endpoint for peer in peers}
+        self._hosts = frozenset(endpoints.values())
+        self._tunnel = None
+        if encryption.stage.sends_in_tunnel:
+            self._tunnel = {peer.host: peer.tunnel.address for peer in peers if peer.tunnel is not None}
 
     def measure_mtu(self) -> bool:
-        """Measure the path MTU to the other hosts. Return True if it or the IP version has changed."""
-        before = self._kernel.outer_mtu, self._kernel.version
+        """Measure the path MTU to the other hosts. Return True if it or the encapsulation has changed."""
+        before = self._kernel.outer_mtu, self._kernel.version, self._kernel.encrypts_all
+        self._kernel.encrypts_all = self._tunnel is not None
         if self._hosts:
             self._kernel.outer_mtu, self._kernel.version = self._paths.path_mtu(self._hosts), version_of(self._hosts)
-        return before != (self._kernel.outer_mtu, self._kernel.version)
+        return before != (self._kernel.outer_mtu, self._kernel.version, self._kernel.encrypts_all)
 
     def wanted(self, used: Collection[NetworkId]) -> Mapping[NetworkId, Tunnel]:
         """Return the VXLAN parameters of each overlay network that needs a tunnel: it has tasks both on this node (it is in
@@ -63,7 +71,7 @@ class VxlanPeers:
         for id in self._applied.keys() - wanted.keys():
             del self._applied[id]
         for id, tunnel in wanted.items():
-            entries = vxlan_entries_of(self._desired[id], tunnel.version)
+            entries = self._entries(id, tunnel)
             if self._applied.get(id) == entries:
                 continue
             try:
@@ -106,13 +114,21 @@ class VxlanPeers:
                 present = self._kernel.vxlan_entries(id)
             except OSError:
                 continue  # the plan already reports a missing VXLAN device
-            wanted = vxlan_entries_of(self._desired[id], tunnel.version)
+            wanted = self._entries(id, tunnel)
             missing = len(wanted.hosts.items() - present.hosts.items()) + len(
                 wanted.neighbours.items() - present.neighbours.items()
             )
             if missing:
                 found.append(f"network {id} is missing {missing} VXLAN entries for tasks on other nodes")
         return found
+
+    def _entries(self, id: NetworkId, tunnel: Tunnel) -> VxlanEntries:
+        """Return the forwarding entries that a network should have. Those of an encrypted one lead into WireGuard already."""
+        network = self._desired[id]
+        entries = vxlan_entries_of(network, tunnel.version)
+        if self._tunnel is None or network.encrypted:
+            return entries
+        return through_wireguard(entries, self._tunnel)
 
     def _open(self, id: NetworkId, tunnel: Tunnel) -> VxlanEntries:
         """Return the forwarding entries of a network's existing VXLAN device, such as one left by a previous daemon. If there

@@ -115,6 +115,11 @@ class OverlayReconciler:
         return self._encryption.wireguard.features
 
     @property
+    def stage_features(self) -> tuple[str, ...]:
+        """Return the strings that tell managers how far this node is in encrypting all traffic."""
+        return self._encryption.features
+
+    @property
     def has_tunnels(self) -> bool:
         """Return True if the host supports VXLAN, so that networks can span nodes."""
         return self._kernel.has_tunnels
@@ -127,11 +132,11 @@ class OverlayReconciler:
         """
         with self._lock:
             self._kernel.check_support()
-            if self._kernel.has_tunnels and (reason := self._encryption.wireguard.open()):
-                log.info("encrypted networks cannot reach other nodes from this node: reason=%s", reason)
+            if self._kernel.has_tunnels:
+                self._encryption.open()
             self.desired = self._file.read()
-            self._vxlan.set_desired(self.desired)
-            self._filter.set_networks(self.desired)
+            self._vxlan.set_desired(self.desired, self._encryption.desired)
+            self._filter.set_networks(self.desired, self._encryption.desired.stage)
             for member, namespace in members:
                 self._set_member(member)
                 if member.veths or member.isolation:
@@ -159,7 +164,7 @@ class OverlayReconciler:
             if not self._kernel.has_tunnels:
                 self._kernel.check_support()
             if self._kernel.has_tunnels:
-                self._encryption.wireguard.open()
+                self._encryption.open()
 
     def close(self) -> None:
         """Stop the reconciler and leave the kernel state unchanged."""
@@ -300,7 +305,7 @@ class OverlayReconciler:
                 if veth.network not in used:
                     self._try_apply(RemoveNetwork(veth.network))
             self._vxlan.sync(used)
-            if self._encryption.peers:
+            if self._encryption.desired.peers:
                 self._sync_wireguard()
 
     def release(self, task_id: TaskId) -> None:
@@ -415,6 +420,8 @@ class OverlayReconciler:
                 self._balancer.apply_due_batch()
                 if is_check_due:
                     self._check_drift(count_repairs=not is_requested)
+                if (is_requested or is_check_due) and self._filter.is_loaded:
+                    self._encryption.confirm_stage()
         finally:
             if is_check_due:
                 self._next_check_at = time.monotonic() + max(
@@ -446,9 +453,8 @@ class OverlayReconciler:
                 self._count_repair(describe_drift(operation))
         for repair in (*self._filter.repair(), *self._vxlan.repair()):
             self._count_repair(repair)
+        self._sync_wireguard(repairs=True)
         self._vxlan.sync(self._used())
-        if self._encryption.peers:
-            self._sync_wireguard()
         if self._vxlan.measure_mtu():
             self._update_mtu()
         if (mtu := HostInterfaces.read().mtu) != self._host_mtu:
@@ -484,14 +490,14 @@ class OverlayReconciler:
     # Updates from managers
 
     def _merge_updates(self) -> None:
-        before, peers = self.desired, self._encryption.peers
+        before = (self.desired, self._encryption.desired)
         for message in self._thread.drain():
             self.desired = merge_update(self.desired, message)
             self._encryption.merge(message)
         self._sync_wireguard()
-        if self.desired != before or self._encryption.peers != peers:
-            self._vxlan.set_desired(self.desired, self._encryption.peers or ())
-            self._filter.set_networks(self.desired)
+        if (self.desired, self._encryption.desired) != before:
+            self._vxlan.set_desired(self.desired, self._encryption.desired)
+            self._filter.set_networks(self.desired, self._encryption.desired.stage)
             self._filter.load()
             if self._vxlan.measure_mtu():
                 self._update_mtu()
@@ -516,9 +522,9 @@ class OverlayReconciler:
                 except OSError as error:
                     log.warning("failed to set the MTU of a task: task=%s error=%s", member.id, error)
 
-    def _sync_wireguard(self) -> None:
+    def _sync_wireguard(self, *, repairs: bool = False) -> None:
         has_encrypted_network = any(id in self.desired and self.desired[id].encrypted for id in self._used())
-        self._encryption.sync(has_encrypted_network=has_encrypted_network)
+        self._encryption.sync(has_encrypted_network=has_encrypted_network, repairs=repairs)
 
     # The rules in the tasks' namespaces
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import socket
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from stackd.net.desired_state import DesiredNetwork, NetworkMember
@@ -52,6 +52,12 @@ def vxlan_entries_of(network: DesiredNetwork, version: int) -> VxlanEntries:
         if member.v6:
             neighbours[canonical_address(member.v6)] = hardware
     return VxlanEntries(hosts, neighbours)
+
+
+def through_wireguard(entries: VxlanEntries, addresses: Mapping[str, str]) -> VxlanEntries:
+    """Redirect forwarding entries to the hosts' `addresses` inside WireGuard. A host without one gets no packets."""
+    hosts = {hardware: addresses[host] for hardware, host in entries.hosts.items() if host in addresses}
+    return VxlanEntries(hosts, entries.neighbours)
 
 
 def hosts_of(network: DesiredNetwork) -> frozenset[str]:

@@ -1,7 +1,7 @@
 """Encryption between hosts with WireGuard: the kernel module, or `wireguard-go` where that is missing.
 
-The `wg` command configures both. The device and the process outlive the daemon, as tasks do. A host's tunnel address is derived
-from its normal address, so none has to be allocated.
+The `wg` command configures both. The device and the process outlive the daemon, as tasks do. Encrypted networks use an IPv6
+address that is derived from the host's. While the cluster encrypts all traffic, the device also has the node's stable address.
 
 A host rotates its key when the key is old or a user requests it. The host generates the next key, and managers distribute it.
 Once all other hosts are ready, managers activate it (`engine.state.nodekeys`), and every host switches over.
@@ -20,15 +20,17 @@ import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from ipaddress import IPv6Interface, ip_address
+from ipaddress import IPv4Interface, IPv6Interface
 from pathlib import Path
 
 from stackd.engine.state import network_keys
+from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.net.constants import TUNNEL_NETWORK, WIREGUARD_DEVICE_PREFIX, WIREGUARD_PORT
 from stackd.net.desired_state import WireGuardPeer
 from stackd.net.firewall.reconciler import sync_firewall
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.kernel.programs import find_program, run_program
+from stackd.net.overlay.wireguard_config import LivePeer, inner_address, parse_dump, render_peers, tunnel_address
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
@@ -44,6 +46,8 @@ OVERHEAD = 80
 MTU = 1420
 """MTU of the WireGuard device on a 1500-byte path, for either IP version."""
 
+_Interface = IPv4Interface | IPv6Interface
+
 _TUNNEL_DEVICE = Path("/dev/net/tun")
 _DEVICE_TIMEOUT_SECONDS = 3.0
 
@@ -56,7 +60,9 @@ _DISCARD = 9
 """UDP port of the discard protocol (RFC 863)."""
 
 _HANDSHAKE_RETRIES = 8
-"""Maximum number of handshake retries after a key rotation. They cover the five seconds until WireGuard retries by itself."""
+"""Maximum number of handshake retries after a key rotation or with a new peer. They cover the five seconds until WireGuard
+retries by itself.
+"""
 
 _HANDSHAKE_DELAY_SECONDS = (0.4, 0.8)
 """Range of the delay between handshake retries. It exceeds a round trip, and is random so that two hosts don't collide
@@ -74,11 +80,19 @@ def payload_mtu(outer: int) -> int:
     return room - room % 16
 
 
-def tunnel_address(host: str) -> str:
-    """Return a host's IPv6 address inside the WireGuard tunnel, derived from its normal IP address `host`."""
-    address = ip_address(host)
-    number = int(address) if address.version == 4 else int.from_bytes(hashlib.sha256(address.packed).digest()[:8])
-    return str(TUNNEL_NETWORK[number])
+def wireguard_obstacle(device: str) -> str:
+    """Return the reason why this host can't have the WireGuard device with this name, or ""."""
+    if find_program("wg") is None:
+        return "the wg command is not installed (package wireguard-tools)"
+    with Netlink() as netlink:
+        if netlink.has(device):
+            return ""
+        if _add_kernel_device(netlink, device):
+            netlink.delete(device)
+            return ""
+    if find_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists():
+        return "the kernel does not support WireGuard, and wireguard-go is not installed"
+    return ""
 
 
 class WireGuard:
@@ -101,18 +115,12 @@ class WireGuard:
         """The `time.monotonic` time at which WireGuard handshakes that haven't completed since a key rotation are retried."""
         self._others: Sequence[WireGuardPeer] = ()
         self._retries_left = 0
+        self._addresses: tuple[_Interface, ...] = ()
 
     def open(self) -> str:
         """Check that WireGuard is available, and load or generate the key. Return the reason for a failure, or ""."""
-        if find_program("wg") is None:
-            return "the wg command is not installed (package wireguard-tools)"
-        with Netlink() as netlink:
-            exists = any(link.name == self.device for link in netlink.links())
-            in_kernel = exists or _add_kernel_device(netlink, self.device)
-            if in_kernel and not exists:
-                netlink.delete(self.device)
-        if not in_kernel and (find_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists()):
-            return "the kernel does not support WireGuard, and wireguard-go is not installed"
+        if obstacle := wireguard_obstacle(self.device):
+            return obstacle
         try:
             if not self._file.exists():
                 _make_key(self._file)
@@ -136,11 +144,14 @@ class WireGuard:
         done = (f"{network_keys.ROUND}{number}",) if number else ()
         return (f"{network_keys.KEY}{self.key}", *next_key, *((ready,) if ready else ()), *done)
 
-    def sync(self, peers: Sequence[WireGuardPeer], key_round: int = 0) -> None:
+    def sync(
+        self, peers: Sequence[WireGuardPeer], key_round: int = 0, *, has_encrypted_network: bool = True, repairs: bool = False
+    ) -> None:
         """Configure the WireGuard device for `peers`, which include this host, or delete the device if there are no other
         peers. Also advance this host's key rotation.
 
-        `key_round` is the number of key rotations that users have requested so far. Raises OSError.
+        `key_round` is the number of key rotations that users have requested so far. With `repairs`, the device's addresses are
+        read even if nothing has changed. Raises OSError.
         """
         local = next((peer for peer in peers if peer.key in (self.key, self._next)), None)
         others = [peer for peer in peers if peer is not local]
@@ -152,19 +163,52 @@ class WireGuard:
             self._delete_device()
             return
         self._may_have_device = True
+        addresses = _device_addresses(local, has_encrypted_network=has_encrypted_network)
         with Netlink() as netlink:
-            if not any(link.name == self.device for link in netlink.links()):
-                self._start(netlink, local)
-            elif self._peers == peers:
-                return
+            if not netlink.has(self.device):
+                self._peers = self._others = ()
+                self._addresses = ()
+                self._start(netlink)
+            if repairs or addresses != self._addresses:
+                self._set_addresses(netlink, addresses)
+        if self._peers != peers:
+            self._configure(others, has_rotated=has_rotated)
+            self._peers = tuple(peers)
+
+    def _configure(self, others: Sequence[WireGuardPeer], *, has_rotated: bool) -> None:
+        """Give the device its key and its peers, and start the handshakes that are due."""
+        live = self._live_peers()
+        text = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {WIREGUARD_PORT}\n"
+        text += render_peers(others, self._others, live, time.time())
         # `setconf` resets all handshakes, so `retry_handshakes` sees only those with the new key.
-        run_program(
-            "wg", "setconf" if has_rotated else "syncconf", self.device, "/dev/stdin", stdin=self._configuration(others)
-        )
-        self._peers, self._others = tuple(peers), others
-        if has_rotated:
+        run_program("wg", "setconf" if has_rotated else "syncconf", self.device, "/dev/stdin", stdin=text)
+        self._others = others
+        has_new_peer = any(peer.tunnel is not None and inner_address(peer) not in live for peer in others)
+        if has_rotated or has_new_peer:
             self._retries_left = _HANDSHAKE_RETRIES
             self._trigger_handshakes(others)
+
+    def _live_peers(self) -> dict[str, LivePeer]:
+        return parse_dump(run_program("wg", "show", self.device, "dump"))
+
+    def _set_addresses(self, netlink: Netlink, wanted: tuple[_Interface, ...]) -> None:
+        """Bring the device up with exactly these addresses.
+
+        If the device disappears, as it does with wireguard-go's process, packets for the tunnel would follow the default route
+        in clear text. Unreachable routes prevent that, also without a daemon.
+        """
+        index = netlink.index(self.device)
+        present = {address for link, address in netlink.addresses() if link == index and not address.is_link_local}
+        netlink.set_up(index)
+        for address in present.difference(wanted):
+            netlink.delete_address(index, address)
+        for address in wanted:
+            if address not in present:
+                netlink.add_address(index, address)
+                netlink.add_unreachable_route(address.network)
+        if present != set(wanted):
+            sync_firewall()
+        self._addresses = wanted
 
     def _delete_device(self) -> None:
         """Delete the WireGuard device, unless it is known to be absent: even a failing request waits for the kernel's lock on
@@ -173,13 +217,16 @@ class WireGuard:
         if self._may_have_device:
             with Netlink() as netlink:
                 if netlink.delete(self.device):  # wireguard-go exits when its device is deleted
+                    for network in (TUNNEL_ADDRESSES, TUNNEL_NETWORK):
+                        with suppress(OSError):  # the device had no address in it
+                            netlink.delete_unreachable_route(network)
                     sync_firewall()
         self._may_have_device = False
         self._peers = self._others = ()
 
     def retry_handshakes(self) -> None:
-        """Restart the WireGuard handshake with each peer that hasn't completed one since this host rotated its key. Raises
-        OSError.
+        """Restart the WireGuard handshake with each peer that hasn't completed one since it was added, or since this host
+        rotated its key. Raises OSError.
 
         All hosts learn of new keys at the same moment, so two often start a handshake simultaneously. Both then fail, and
         WireGuard waits five seconds before the next unless the peer is removed and added again.
@@ -187,11 +234,12 @@ class WireGuard:
         self.retry_at = math.inf
         if not self._others:
             return
-        handshakes = dict(line.split() for line in run_program("wg", "show", self.device, "latest-handshakes").splitlines())
-        if silent := [peer for peer in self._others if handshakes.get(peer.key, "0") == "0"]:
+        live = self._live_peers()
+        greeted = {peer.key for peer in live.values() if peer.handshake_at}
+        if silent := [peer for peer in self._others if peer.key not in greeted]:
             run_program("wg", "set", self.device, *(word for peer in silent for word in ("peer", peer.key, "remove")))
             try:
-                run_program("wg", "addconf", self.device, "/dev/stdin", stdin="".join(map(_peer_section, silent)))
+                run_program("wg", "addconf", self.device, "/dev/stdin", stdin=render_peers(silent, (), live, time.time()))
             except OSError:
                 self._peers = ()  # the next drift check adds the peers again
                 raise
@@ -202,16 +250,13 @@ class WireGuard:
         """Send each peer an empty packet, to trigger a WireGuard handshake right after a key rotation. Otherwise a host that
         only answers requests would wait until the old session key expires.
         """
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sender:
-            for peer in peers:
-                with suppress(OSError):
-                    sender.sendto(b"", (tunnel_address(peer.host), _DISCARD))
+        for peer in peers:
+            address = inner_address(peer)
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sender:
+                sender.sendto(b"", (address, _DISCARD))
         if self._retries_left:
             self.retry_at = time.monotonic() + random.uniform(*_HANDSHAKE_DELAY_SECONDS)
-
-    def _configuration(self, others: Sequence[WireGuardPeer]) -> str:
-        own = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {WIREGUARD_PORT}\n"
-        return own + "".join(map(_peer_section, others))
 
     def _activate_next_key(self, key_round: int) -> None:
         """Make this host's next WireGuard key the current one."""
@@ -240,21 +285,29 @@ class WireGuard:
             return 0  # the key was created by an earlier version
         return int(text) if text.isdecimal() else 0
 
-    def _start(self, netlink: Netlink, local: WireGuardPeer) -> None:
+    def _start(self, netlink: Netlink) -> None:
         if not _add_kernel_device(netlink, self.device):
             environment = {**os.environ, "WG_I_PREFER_BUGGY_USERSPACE_TO_POLISHED_KMOD": "1"}
-            program = find_program("wireguard-go") or "wireguard-go"
+            command = [find_program("wireguard-go") or "wireguard-go", self.device]
             quiet = subprocess.DEVNULL
-            subprocess.run([program, self.device], check=True, env=environment, stdin=quiet, stdout=quiet, stderr=quiet)
+            # In the daemon's session, it would end with a Ctrl-C that is meant for the daemon.
+            subprocess.run(
+                command, check=False, env=environment, stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True
+            )
         deadline = time.monotonic() + _DEVICE_TIMEOUT_SECONDS
-        while not any(link.name == self.device for link in netlink.links()):
+        while not netlink.has(self.device):
             if time.monotonic() > deadline:
                 raise OSError(errno.ENODEV, "wireguard-go did not create its device")
             time.sleep(0.01)
-        index = netlink.index(self.device)
-        netlink.add_address(index, IPv6Interface(f"{tunnel_address(local.host)}/64"))
-        netlink.set_up(index)
-        sync_firewall()
+
+
+def _device_addresses(local: WireGuardPeer, *, has_encrypted_network: bool) -> tuple[_Interface, ...]:
+    """Return this host's addresses inside the tunnel. It has one of IPv6 only if it needs it, because IPv6 may be disabled."""
+    derived = IPv6Interface(f"{tunnel_address(local.host)}/{TUNNEL_NETWORK.prefixlen}")
+    if ":" in inner_address(local):
+        return (derived,)
+    stable = IPv4Interface(f"{inner_address(local)}/{TUNNEL_ADDRESSES.prefixlen}")
+    return (stable, derived) if has_encrypted_network else (stable,)
 
 
 def _make_key(path: Path) -> None:
@@ -263,15 +316,6 @@ def _make_key(path: Path) -> None:
 
 def _public_key(path: Path) -> str:
     return run_program("wg", "pubkey", stdin=path.read_text()).strip()
-
-
-def _peer_section(peer: WireGuardPeer) -> str:
-    """Return the `[Peer]` configuration of `wg` for another host. During a key rotation, that host's next key is added as a
-    second peer, which may complete handshakes but carries no traffic.
-    """
-    host = f"[{peer.host}]" if ":" in peer.host else peer.host
-    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{WIREGUARD_PORT}\nAllowedIPs = {tunnel_address(peer.host)}/128\n"
-    return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{WIREGUARD_PORT}\n" if peer.next else "")
 
 
 def _add_kernel_device(netlink: Netlink, name: str) -> bool:

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+from stackd.engine.state.tunnel_stage import STAGE, TUNNEL_ADDRESSES, TUNNEL_PATH, TunnelStage
+from stackd.engine.state.values import NodeDescription
 from stackd.net.constants import MESH_DEVICE, TUNNEL_NETWORK, WIREGUARD_PORT, vxlan_port
 from stackd.net.firewall.commands import FIREWALLD, IPTABLES, NFTABLES, UFW, Firewall, open_port
-from stackd.net.probes.paths import ENCRYPTED, MESH
+from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY
+
+_INSIDE_WIREGUARD = {ENCRYPTED: TUNNEL_NETWORK, TUNNEL_PATH: TUNNEL_ADDRESSES}
+"""The paths that go through WireGuard, each with the addresses that it uses inside."""
+
+
+def carrier_of(path: str, node: NodeDescription) -> str:
+    """Return the path that must be open for the probes of `path` to reach a node."""
+    in_tunnel = {f"{STAGE}{stage.value}" for stage in TunnelStage if stage.sends_in_tunnel}
+    if path == OVERLAY and in_tunnel.intersection(node.features):
+        return TUNNEL_PATH
+    return path
 
 
 def port_of(path: str) -> int:
     """Return the UDP port that a path uses between hosts."""
-    return WIREGUARD_PORT if path == ENCRYPTED else vxlan_port()
+    return WIREGUARD_PORT if path in _INSIDE_WIREGUARD else vxlan_port()
 
 
 def how_to_open(path: str, firewall: Firewall, sender: str) -> str:
@@ -23,7 +36,7 @@ def how_to_open(path: str, firewall: Firewall, sender: str) -> str:
         own = f" with `{open_port(firewall, sender, port, 'udp')}`" if firewall.name in (IPTABLES, NFTABLES) else ""
         ufw, firewalld = (open_port(Firewall(name), sender, port, "udp") for name in (UFW, FIREWALLD))
         advice = f"open {port}/udp for {sender}{own} (ufw: `{ufw}`; firewalld: `{firewalld}`)"
-    if path == ENCRYPTED and firewall.name in (UFW, IPTABLES, NFTABLES):
-        inside = open_port(firewall, str(TUNNEL_NETWORK), vxlan_port(), "udp")
+    if path in _INSIDE_WIREGUARD and firewall.name in (UFW, IPTABLES, NFTABLES):
+        inside = open_port(firewall, str(_INSIDE_WIREGUARD[path]), vxlan_port(), "udp")
         advice += f"; if its last rule rejects everything, also run `{inside}`"
     return f"{advice}; check firewalls between the hosts too, such as a cloud's security group"

@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import lru_cache
 from ipaddress import ip_address
 
+from stackd.engine.state.tunnel_stage import TUNNEL_PATH
 from stackd.net.constants import MESH_DEVICE, vxlan_port
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
@@ -19,7 +20,7 @@ from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 from stackd.net.overlay.tunnel import hardware_address
 from stackd.net.probes.paths import ENCRYPTED, OVERLAY
 
-_VNIS = {OVERLAY: 0xFFFF5D, ENCRYPTED: 0xFFFF5E}
+_VNIS = {OVERLAY: 0xFFFF5D, ENCRYPTED: 0xFFFF5E, TUNNEL_PATH: 0xFFFF5F}
 """VXLAN IDs of the probes. Real networks get their IDs from 4096 upwards."""
 
 _DEVICE = "probes"

@@ -6,10 +6,13 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from stackd.base.records import Record
+from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
+from stackd.net.desired_state import TunnelHost
+from stackd.net.overlay.wireguard_config import tunnel_address
 
 OVERLAY, ENCRYPTED, MESH = "overlay", "encrypted", "mesh"
 
-PATH_NAMES = {OVERLAY: "overlay networks", ENCRYPTED: "encrypted networks", MESH: "the routing mesh"}
+PATH_NAMES = {OVERLAY: "overlay networks", ENCRYPTED: "encrypted networks", MESH: "the routing mesh", TUNNEL_PATH: "the tunnel"}
 
 PROBES_FEATURE = "probes-paths"
 """Feature flag by which a node tells managers that it can send and receive probes."""
@@ -23,6 +26,17 @@ class ProbePeers(Record):
 
     here: str = ""
     hosts: tuple[str, ...] = ()
+    tunnel_stage: TunnelStage = TunnelStage.OFF
+    tunnel: tuple[TunnelHost, ...] = ()
+    """The addresses of all of these nodes inside WireGuard, while the cluster encrypts all traffic or is about to."""
+
+    def destination(self, path: str, host: str) -> str:
+        """Return the address to which the VXLAN packets of a path's probes for `host` are sent."""
+        if path == ENCRYPTED:
+            return tunnel_address(host)
+        if path == TUNNEL_PATH or self.tunnel_stage.sends_in_tunnel:
+            return next((entry.address for entry in self.tunnel if entry.host == host), host)
+        return host
 
 
 def choose_peers(here: str, hosts: Sequence[str]) -> ProbePeers:

@@ -8,11 +8,12 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import PathReport
 from stackd.net.constants import MESH_DEVICE
-from stackd.net.overlay.wireguard import tunnel_address
+from stackd.net.overlay.wireguard_config import tunnel_address
 from stackd.net.probes.channels import MeshChannel, TunnelChannel
-from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES, ProbePeers
+from stackd.net.probes.paths import MESH, OVERLAY, PATH_NAMES, ProbePeers
 from stackd.net.probes.tracker import ROUND_SECONDS, PathTracker
 from stackd.util.reconciler import ReconcilerThread
 
@@ -82,37 +83,38 @@ class Prober:
 
     def _probe(self, path: str) -> Collection[str]:
         here, hosts = self._peers.here, self._peers.hosts
-        is_used = bool(hosts) and _has_path(path, here)
+        is_used = bool(hosts) and _has_path(path, self._peers)
         if path in self._paths and not (is_used and self._paths[path].here == here):
             self._stop(path)
         if is_used:
             if path not in self._paths:
-                self._paths[path] = _ProbedPath(here, _open_channel(path, here), PathTracker(path))
+                self._paths[path] = _ProbedPath(here, self._open_channel(path), PathTracker(path))
             probed = self._paths[path]
             heard = probed.channel.exchange(here, hosts)
             probed.tracker.record_round(hosts, heard)
             return heard
         return ()
 
+    def _open_channel(self, path: str) -> MeshChannel | TunnelChannel:
+        if path == MESH:
+            return MeshChannel(path)
+        return TunnelChannel(path, self._peers.here, lambda host: self._peers.destination(path, host))
+
     def _stop(self, path: str) -> None:
         if probed := self._paths.pop(path, None):
             probed.channel.close()
 
 
-def _open_channel(path: str, here: str) -> MeshChannel | TunnelChannel:
-    if path == MESH:
-        return MeshChannel(path)
-    return TunnelChannel(path, here, tunnel_address if path == ENCRYPTED else str)
-
-
-def _has_path(path: str, here: str) -> bool:
-    """Return True if this host, whose address is `here`, has the device that a path needs."""
+def _has_path(path: str, peers: ProbePeers) -> bool:
+    """Return True if this host has the device that a path needs. The tunnel is probed by itself only while it is checked."""
+    if path == TUNNEL_PATH:
+        return peers.tunnel_stage is TunnelStage.CHECKING
     try:
         if path == MESH:
             socket.if_nametoindex(MESH_DEVICE)
         elif path != OVERLAY:
             with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as trial:
-                trial.bind((tunnel_address(here), 0))
+                trial.bind((tunnel_address(peers.here), 0))
     except OSError:
         return False
     return True

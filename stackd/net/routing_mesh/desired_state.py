@@ -8,6 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.records import Record
+from stackd.net.desired_state import TunnelHost
 
 
 class HostWeight(Record):
@@ -52,6 +53,8 @@ class NodeMeshPorts(Record, tag="node-entrances"):
     """All published TCP ports whose new connections wait for the next task."""
     path_mtu: int = 0
     """The cluster's size limit for packets between hosts, or 0."""
+    tunnel: tuple[TunnelHost, ...] | None = None
+    """The hosts' addresses inside WireGuard, or None if the mesh forwards in clear text. Sent only with `complete`."""
 
 
 NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)
@@ -65,7 +68,16 @@ def merge_mesh_update(known: NodeMeshPorts, message: NodeMeshPorts) -> NodeMeshP
     after = {name: one for name, one in (before | {str(one): one for one in message.entrances}).items() if one.shares}
     ordered = tuple(sorted(after.values(), key=lambda one: (one.number, one.protocol)))
     senders = message.senders if message.complete else known.senders
-    return msgspec.structs.replace(message, complete=True, entrances=ordered, senders=senders)
+    tunnel = message.tunnel if message.complete else known.tunnel
+    return msgspec.structs.replace(message, complete=True, entrances=ordered, senders=senders, tunnel=tunnel)
+
+
+def destinations_of(mesh: NodeMeshPorts) -> dict[str, str]:
+    """Return the address to which the VXLAN packets for each other host are sent."""
+    others = {host: host for host in mesh.hosts if host != mesh.here}
+    if mesh.tunnel is None:
+        return others
+    return {entry.host: entry.address for entry in mesh.tunnel if entry.host in others}
 
 
 def without_hosts(mesh: NodeMeshPorts, dead: frozenset[str]) -> NodeMeshPorts:

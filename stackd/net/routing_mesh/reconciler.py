@@ -20,8 +20,16 @@ from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.tunnel import inner_mtu
+from stackd.net.overlay.wireguard import payload_mtu
 from stackd.net.routing_mesh import members, rules
-from stackd.net.routing_mesh.desired_state import NO_MESH, MeshPort, NodeMeshPorts, merge_mesh_update, without_hosts
+from stackd.net.routing_mesh.desired_state import (
+    NO_MESH,
+    MeshPort,
+    NodeMeshPorts,
+    destinations_of,
+    merge_mesh_update,
+    without_hosts,
+)
 from stackd.net.routing_mesh.routes import MeshRoutes
 from stackd.util.reconciler import ReconcilerThread
 
@@ -61,10 +69,12 @@ class RoutingMeshReconciler:
         self._find_owners = port_owners
         self._overrides_host = overrides_host
         self.desired = NO_MESH
+        self.uses_tunnel = False
+        """True if the forwarding entries that were last written lead into the WireGuard tunnel."""
         self._dead: frozenset[str] = frozenset()
         self._is_prepared = False
         self._routes = MeshRoutes()
-        self._routed: tuple[str, tuple[str, ...]] | None = None
+        self._routed: tuple[str, Mapping[str, str]] | None = None
         """This host's address and the other hosts for which the device and the routes are set up."""
         self._paths = PathMtuCache()
         self._check_device_at = time.monotonic() + CHECK_INTERVAL_SECONDS
@@ -161,6 +171,8 @@ class RoutingMeshReconciler:
             self._let_wait({*before, *self.desired.waiting})
         if self.desired != NO_MESH:
             self._forward(is_requested)
+        else:
+            self.uses_tunnel = False
         if is_requested:
             self._let_wait(self.desired.waiting)
 
@@ -176,6 +188,7 @@ class RoutingMeshReconciler:
                 self._filter_senders()
             finally:
                 self._apply(count_repairs=not is_requested)
+            self.uses_tunnel = self.desired.tunnel is not None
             self._last_error = ""
         except (OSError, NftFailed) as error:
             if self._last_error != str(error):
@@ -194,16 +207,17 @@ class RoutingMeshReconciler:
         hosts that managers sent.
         """
         desired = without_hosts(self.desired, self._dead)
-        hosts = tuple(host for host in desired.hosts if host != desired.here)
+        destinations = destinations_of(desired)
+        hosts = tuple(sorted(destinations))
         has_device = self._routes.has(rules.DEVICE)
         if not desired.here or not hosts or not (desired.entrances or has_device or self._is_prepared):
             self._clear()
             return  # an existing device stays after the last port is gone, because stopping tasks still reply
-        if desired.path_mtu != self._paths.limit:
+        if desired.path_mtu != self._paths.limit or (desired.tunnel is not None) != self.uses_tunnel:
             self._paths.limit = desired.path_mtu
             self._check_device_at = 0.0
         is_check_due = count_repairs or time.monotonic() >= self._check_device_at  # frequent updates must not postpone it
-        if has_device and not is_check_due and (desired.here, hosts) == self._routed:
+        if has_device and not is_check_due and (desired.here, destinations) == self._routed:
             # Only ports have changed. Reading routes and interfaces would wait for the kernel, which exiting tasks keep busy.
             self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=False)
             return
@@ -213,19 +227,26 @@ class RoutingMeshReconciler:
             if not had_device:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
                 self._load(hosts, (), desired.here, count_repairs=False)
             self._routes.clear()
-            self._routes.add_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4), self._alias)
+            self._routes.add_device(desired.here, self._mtu(desired, hosts), self._alias)
             sync_firewall()
             count_repairs = self._count_repair("routing mesh device", count_repairs and had_device)
         elif is_check_due:
             self._check_device_at = time.monotonic() + 2 * CHECK_INTERVAL_SECONDS
-            if self._routes.repair_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4)):
+            if self._routes.repair_device(desired.here, self._mtu(desired, hosts)):
                 count_repairs = self._count_repair("settings of the routing mesh device", count_repairs)
-        if self._routes.sync(hosts):
+        if self._routes.sync(destinations):
             self._count_repair("routing mesh route to another host", count_repairs)
         self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=count_repairs)
         for what in self._forwarding.sync():
             self._count_repair(what, count_repairs)
-        self._routed = desired.here, hosts
+        self._routed = desired.here, destinations
+
+    def _mtu(self, desired: NodeMeshPorts, hosts: Collection[str]) -> int:
+        """Return the MTU of the mesh's device. Paths are measured between the hosts' real addresses."""
+        if desired.tunnel is None:
+            return inner_mtu(self._paths.path_mtu(hosts), 4)
+        endpoints = {entry.endpoint for entry in desired.tunnel if entry.host != desired.here}
+        return inner_mtu(payload_mtu(self._paths.path_mtu(endpoints)), 4)
 
     def _load(self, hosts: Sequence[str], ports: Sequence[MeshPort], here: str, *, count_repairs: bool) -> None:
         assert self._nft is not None

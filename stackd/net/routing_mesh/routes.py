@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Interface
 from pathlib import Path
@@ -71,9 +71,9 @@ class MeshRoutes(VxlanNetlink):
             self.set_mtu(device.index, mtu)
         return device.hardware_address != _hardware(here) or lacks_address or not device.is_up
 
-    def sync(self, hosts: Collection[str]) -> int:
-        """Set up the routing mesh's VXLAN forwarding entries, routes and policy rules for exactly these other hosts. Return the
-        number that were missing.
+    def sync(self, hosts: Mapping[str, str]) -> int:
+        """Set up the routing mesh's VXLAN forwarding entries, routes and policy rules for exactly these other hosts, each with
+        the address to which its VXLAN packets go. Return the number that were missing.
         """
         index = self.index(DEVICE)
         for name, value in _SYSCTLS.items():
@@ -81,7 +81,7 @@ class MeshRoutes(VxlanNetlink):
             if path.exists() and path.read_text().strip() != value:
                 path.write_text(value)
         known = {host: _hardware(host) for host in hosts}
-        wanted = VxlanEntries({hardware: host for host, hardware in known.items()}, known)
+        wanted = VxlanEntries({hardware: hosts[host] for host, hardware in known.items()}, known)
         missing = self.update_entries(index, self.entries(index), wanted)
         marks = {mark_of(host): host for host in hosts}
         rules, routes = self._marks(), self.route_tables()

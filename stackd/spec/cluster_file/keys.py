@@ -143,6 +143,15 @@ SETTINGS = _group(
         "BYTES",
     ),
     Key(
+        "encrypt_traffic",
+        Kind.BOOLEAN,
+        "Encrypt all of the tasks' traffic between nodes with WireGuard, on 2378/udp. Turning it off explicitly ends the "
+        "warning about public addresses.",
+        "--encrypt-traffic/--no-encrypt-traffic",
+        field="encrypts_traffic",
+        unset=None,
+    ),
+    Key(
         "cert_expiry",
         Kind.DURATION,
         "Validity period of newly issued node certificates.",

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from stackd.net.overlay.wireguard import tunnel_address
+from stackd.net.overlay.wireguard_config import tunnel_address
 from stackd.net.probes.paths import ProbePeers
 from stackd.net.probes.prober import Prober
 from stackd.net.routing_mesh.routes import MeshRoutes
@@ -34,7 +34,7 @@ def probers() -> Iterator[dict[Host, Prober]]:
 def add_mesh(host: Host, other: Host) -> None:
     with MeshRoutes() as routes:
         routes.add_device(host.address, 1450, "stackd /data")
-        routes.sync([other.address])
+        routes.sync({other.address: other.address})
 
 
 def repair_mesh(host: Host) -> bool:

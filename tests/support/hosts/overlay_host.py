@@ -18,7 +18,7 @@ from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkServi
 from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
-from stackd.net.overlay.wireguard import tunnel_address
+from stackd.net.overlay.wireguard_config import tunnel_address
 
 FRONT = NetworkId("front")
 

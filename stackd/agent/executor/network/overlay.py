@@ -28,6 +28,7 @@ from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length
 from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.overlay.apply import OverlayKernel
+from stackd.net.overlay.encryption import read_desired
 from stackd.net.overlay.endpoint import OverlayEndpoint
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.member import OverlayMember
@@ -73,6 +74,7 @@ class OverlayNetworks:
             CLUSTER_NETWORKS_FEATURE,
             *([OVERLAY_FEATURE] if self._reconciler.has_tunnels else []),
             *([OVERLAY_ENCRYPTION_FEATURE, *features] if (features := self._reconciler.key_features) else []),
+            *self._reconciler.stage_features,
         )
 
     @property
@@ -234,7 +236,7 @@ def check_networks(state_dir: Path) -> tuple[int, list[str]]:
             tasks[member.name] = "the proxy"
             interfaces += member.veths
         peers, used = VxlanPeers(kernel), {plug.network for plug in interfaces}
-        peers.set_desired(NetworkStateFile(state_dir).read())
+        peers.set_desired(NetworkStateFile(state_dir).read(), read_desired(state_dir))
         missing = plan(interfaces, kernel.observe(endpoints), peers.wanted(used))
         return len(interfaces), [*(describe_drift(operation, tasks) for operation in missing), *peers.faults(used)]
     except OSError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import IO
 
 import click
+import msgspec
 
 from stackd.api.cluster import CHANGE_CERTIFICATES, CLUSTER_INFO, SET_AUTOLOCK, AutolockRequest, ChangeCertificatesRequest
 from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest, IngressRequest
@@ -13,6 +14,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ClusterInfoView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
+from stackd.cli.commands.cluster.encryption import wait_for_encryption
 from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.core.groups import LazyGroup
@@ -91,6 +93,7 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --rebalance 2",
         "stackd cluster update --name production --dashboard stackd.example.com",
         "stackd cluster update --autolock",
+        "stackd cluster update --encrypt-traffic",
         "stackd cluster update --backup-to nas",
         "stackd cluster update --notify ops_chat",
         "stackd cluster update --log-retention 30d --log-max-size 5g",
@@ -107,6 +110,7 @@ def info(invocation: Invocation) -> None:
 @key_option(SETTINGS["addresses"]["pools"], "pools")
 @key_option(SETTINGS["addresses"]["mask_length"], "mask_length")
 @key_option(SETTINGS["path_mtu"], type=click.IntRange(0, 65_535))
+@key_option(SETTINGS["encrypt_traffic"], default=None)
 @key_option(SETTINGS["cert_expiry"])
 @click.option("--autolock/--no-autolock", default=None, help="Require the unlock key to start a manager.")
 @key_option(SETTINGS["allow"], "allow")
@@ -140,6 +144,7 @@ def update(
     pools: tuple[str, ...],
     mask_length: int | None,
     path_mtu: int | None,
+    encrypt_traffic: bool | None,
     cert_expiry: Duration | None,
     autolock: bool | None,
     allow: tuple[str, ...],
@@ -177,6 +182,7 @@ def update(
         address_pools=pools or None,
         subnet_bits=mask_length,
         path_mtu=path_mtu,
+        encrypt_traffic=encrypt_traffic,
         allow=allow,
         disallow=disallow,
         acme_email="" if acme_email == "off" else acme_email,
@@ -217,6 +223,9 @@ def update(
         _check_applied("--default-rule", ingress and ingress.default_rule, settings.ingress and settings.ingress.default_rule)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
+        if encrypt_traffic is not None:
+            encryption = wait_for_encryption(invocation, daemon, wanted=encrypt_traffic)
+            settings = msgspec.structs.replace(settings, encryption=encryption)
         key = _set_autolock(daemon, autolock)
         click.echo(document("Cluster", settings) if invocation.as_json else format_settings(daemon.call(CLUSTER_INFO, Empty())))
     if key:

@@ -20,8 +20,11 @@ from stackd.api.node import (
     LocalNodeView,
 )
 from stackd.api.rpc.method import Empty
+from stackd.api.views import CLEAR_TEXT
 from stackd.base.errors import Refused
 from stackd.base.time import Duration
+from stackd.cli.commands.cluster.encryption import wait_for_encryption
+from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.sources.git_options import absolute_location, check_repository, repository_options
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -32,6 +35,7 @@ from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.values import Availability, Role
+from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.util.threads import run_detached
 
 _IDLE, _ALONE = "idle", "alone"
@@ -54,6 +58,7 @@ _ADVERTISE = click.option(
 @click.command(
     epilog=example(
         "stackd cluster init",
+        "stackd cluster init --encrypt-traffic",
         "stackd cluster init --git https://git.example.org/ops.git --path stacks",
         "stackd cluster init --git https://git.example.org/ops.git --path cluster --manage-cluster --age-key recovery.txt",
         "stackd cluster init --listen-addr 10.0.0.1:2377 --advertise-addr 203.0.113.7",
@@ -61,6 +66,7 @@ _ADVERTISE = click.option(
 )
 @_LISTEN
 @_ADVERTISE
+@key_option(SETTINGS["encrypt_traffic"], default=None)
 @click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to use instead of generating one.")
 @click.option("--ca-key", metavar="FILE", help="Private key (PEM) for --ca-cert.")
 @click.option("--git", metavar="URL", help="Git repository to deploy from, registered as a git source named main.")
@@ -82,6 +88,7 @@ def init(
     invocation: Invocation,
     listen_addr: str,
     advertise_addr: str,
+    encrypt_traffic: bool | None,
     ca_cert: str | None,
     ca_key: str | None,
     git: str | None,
@@ -112,6 +119,7 @@ def init(
         advertise=advertise_addr,
         root=read_file_or_stdin(ca_cert) if ca_cert else b"",
         key=read_file_or_stdin(ca_key) if ca_key else b"",
+        encrypt_traffic=encrypt_traffic,
     )
     if git and source_options.get("manages_cluster"):
         from stackd.cli.commands.cluster.rebuild import prepare_rebuild, run_rebuild  # lazy: it loads the git reader
@@ -123,6 +131,8 @@ def init(
         if git:
             _check_no_main_source(daemon)
         local_node = daemon.call(INIT_CLUSTER, request)
+        if encrypt_traffic is not None:
+            wait_for_encryption(invocation, daemon, wanted=encrypt_traffic)
         token = daemon.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER))
         allowed = daemon.call(CLUSTER_INFO, Empty()).cluster.allowed
         if git:
@@ -202,6 +212,9 @@ def join(
         wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, _FOLLOW_UP_HINT)
         joined.result()
         local_node = daemon.call(LOCAL_NODE, Empty())
+    for problem in local_node.problems:
+        if problem.code == CLEAR_TEXT:
+            click.echo(f"warning: {problem.what}: {problem.why}\n  hint: {problem.next}", err=True)
     if invocation.as_json:
         click.echo(document("Node", local_node))
     else:

@@ -10,6 +10,7 @@ import msgspec
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.commands.dashboard_host import with_dashboard_host
+from stackd.engine.admit.commands.encryption import advance_encryption, with_encryption
 from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
 from stackd.engine.admit.commands.legacy_releases import hold_stacks_of_held_sources, store_implied_holds
@@ -97,6 +98,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.docker_ingress is not None:
         changed = msgspec.structs.replace(changed, docker_ingress=given.docker_ingress)
     changed = with_ingress_settings(draft, changed, given.ingress)
+    changed = with_encryption(draft, changed, given.encrypts_traffic)
     changed = with_dashboard_host(draft, changed, given.dashboard)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)
@@ -109,6 +111,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if changed == present and not lifetime_changed:
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(changed, version=draft.next_version))
+    advance_encryption(draft)
     dirty.mark_all(draft)
     rights = (
         f"; host access allowed for stacks: {format_allowlist(changed.allowed)}" if changed.allowed != present.allowed else ""

@@ -8,8 +8,10 @@ from stackd.base.ids import NetworkId
 from stackd.engine.admit.inputs import Applied, RenewNetworkKeys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.network_keys import NEXT, READY, active_key, feature_value, is_ready_for, pending_key
 from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 
@@ -29,14 +31,14 @@ def activate_next_keys(draft: Draft, status: NodeStatus) -> None:
     changed.
 
     No key is activated while a peer is unreachable, because that peer would miss the switch. Down nodes have no tasks and are
-    ignored.
+    ignored, unless only their daemon is silent.
     """
     if status.state is not NodeState.DOWN and not (feature_value(status, NEXT) or feature_value(status, READY)):
         return
     rotating = [one for one in draft.node_statuses.values() if pending_key(one)]
     if not rotating:
         return
-    involved = [one for one in nodes_on_encrypted_networks(draft) if one.state is not NodeState.DOWN]
+    involved = [one for one in nodes_on_encrypted_networks(draft) if one.state is not NodeState.DOWN or one.host_answers]
     if any(one.state is not NodeState.READY for one in involved):
         return
     for one in rotating:
@@ -47,8 +49,10 @@ def activate_next_keys(draft: Draft, status: NodeStatus) -> None:
 
 def nodes_on_encrypted_networks(view: View) -> list[NodeStatus]:
     """Return the nodes that support WireGuard and have a task, a standalone container or an ingress proxy address on an
-    encrypted network.
+    encrypted network. In a cluster that encrypts all traffic, every node counts.
     """
+    if current_stage(view) is not TunnelStage.OFF:
+        return [status for status in view.node_statuses.values() if active_key(status)]
     encrypted = {network.id for network in view.networks.values() if network.spec.is_encrypted}
     return [one for one in view.node_statuses.values() if active_key(one) and encrypted and _is_attached(view, one, encrypted)]
 

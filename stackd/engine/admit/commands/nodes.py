@@ -7,6 +7,7 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant
 from stackd.engine.admit.commands.attached_containers import delete_attached_containers, report_attached_container
+from stackd.engine.admit.commands.encryption import advance_encryption, with_tunnel_address
 from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.commands.rehearsal_output import withhold_output
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
@@ -51,7 +52,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         duplicates=before.duplicates if before is not None else (),
         is_daemon_stopping=given.is_daemon_stopping,
     )
-    applied = _put_status(draft, dirty, before, status)
+    applied = _put_status(draft, dirty, before, with_tunnel_address(draft, before, status))
     if before is not None and before.state is NodeState.DOWN:
         adopt_stranded(draft, given.id, given.running)
     return applied
@@ -111,6 +112,7 @@ def _put_status(draft: Draft, dirty: Dirty, before: NodeStatus | None, status: N
         return Applied(changed=False)
     draft.put(status)
     activate_next_keys(draft, status)
+    advance_encryption(draft)
     dirty.mark_node(draft, status.id)
     reconnected = before is not None and before.state is NodeState.UNKNOWN and status.state is NodeState.READY
     if not reconnected and (before is None or before.state is not status.state):
@@ -177,6 +179,7 @@ def delete_node(draft: Draft, dirty: Dirty, node: Node) -> None:
     delete_attached_containers(draft, dirty, node.id)
     draft.delete(NodeStatus, node.id)
     draft.delete(Node, node.id)
+    advance_encryption(draft)
 
 
 def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:

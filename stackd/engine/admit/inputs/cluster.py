@@ -54,6 +54,7 @@ class UpdateCluster(Record):
     name: Annotated[str | None, since(7)] = None
     dashboard: Annotated[str | None, since(7)] = None
     path_mtu: Annotated[int | None, since(9)] = None
+    encrypts_traffic: Annotated[bool | None, since(9)] = None
 
 
 class ReportClock(Record):

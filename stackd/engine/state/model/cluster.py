@@ -19,6 +19,7 @@ from stackd.engine.state.sign_ins import SIGN_INS_LEVEL
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.time_jumps import TimeJump
+from stackd.engine.state.tunnel_stage import ENCRYPTION_LEVEL, TunnelStage
 from stackd.engine.state.user_certificates import UserCertificate
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
@@ -111,6 +112,10 @@ class Cluster(Record, tag="cluster"):
     """The host name under which the entry nodes serve the dashboard, if any."""
     path_mtu: Annotated[int, since(9)] = 0
     """The size limit of the tasks' packets between nodes, with their encapsulation, or 0 if nodes only measure it."""
+    encrypts_traffic: Annotated[bool | None, since(ENCRYPTION_LEVEL)] = None
+    """True if all of the tasks' traffic between nodes is to be encrypted. None, which means no, until a user decides."""
+    tunnel_stage: Annotated[TunnelStage, since(ENCRYPTION_LEVEL)] = TunnelStage.OFF
+    """The nodes' progress towards that setting."""
 
 
 ENTRY_LABEL = "stackd.entry"

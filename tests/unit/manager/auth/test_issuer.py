@@ -16,6 +16,7 @@ from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, RaiseLevel, Reply, UpdateCluster, UpdateNode
 from stackd.engine.state.model import DOCKER_API_LEVEL, CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
+from stackd.engine.state.tunnel_stage import ENCRYPTION_LEVEL
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
 from stackd.engine.step import step
 from stackd.manager.auth.issuer import Issuer, effective_role, new_authority, roots_of
@@ -208,6 +209,17 @@ def test_older_node_cannot_join_a_cluster_with_its_own_data_path_port(desk: Issu
         desk.joined(NodeKey.create(), Role.WORKER)
     assert len(desk.store.view.nodes) == 0
     assert desk.joined(NodeKey.create(), Role.WORKER, knows_data_path_port=True).data_path_port == 7789
+
+
+@pytest.mark.parametrize(("error", "cause"), [(None, "version of stackd is too old"), ("wg is missing", "wg is missing")])
+def test_node_that_cannot_encrypt_cannot_join_a_cluster_that_does(desk: IssuerHarness, error: str | None, cause: str) -> None:
+    asyncio.run(desk.submit(RaiseLevel(level=ENCRYPTION_LEVEL)))
+    desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
+    asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, encrypts_traffic=True)))
+    with pytest.raises(Refused, match=f"node box cannot: .*{cause}"):
+        desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
+    desk.joined(NodeKey.create(), Role.WORKER, encryption_error="")
+    assert len(desk.store.view.nodes) == 2
 
 
 def test_invalid_join_request_leaves_no_node_behind(desk: IssuerHarness) -> None:
