@@ -2,7 +2,8 @@
 new tasks.
 
 A task gets either all its addresses or none, in the transaction that creates it and before it is scheduled. Without addresses
-it stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses never change.
+it stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses don't change once it
+has a node; a member may get those of its predecessor with the node (`schedule.member_addresses`).
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from stackd.base.ids import NetworkId, NodeId
+from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.allocate.ip_ranges import AddressRange, address_number, address_space
 from stackd.engine.schedule.node_set import replaces_in_place, shared_with_predecessor
 from stackd.engine.state.addresses import Attachments, addresses_of, attachments_held, proxy_attachments
@@ -32,11 +32,12 @@ def _check_addresses(view: View) -> Iterator[str]:
     for attachments in _held(view):
         for one in attachments:
             held.update((one.network, text) for text in addresses_of(one))
+    successors = _count_successors(view)
     for (network_id, text), count in held.items():
         status = view.network_statuses.get(network_id)
         if view.ledger.addresses.uses(NetworkId(network_id), text) != count:
             yield f"the address index has a wrong use count for {text} in network {network_id}"
-        if count > 1:
+        if count - successors[network_id, text] > 1:
             yield f"address {text} of network {network_id} is allocated {count} times"
         if status is None:
             yield f"address {text} is allocated in the missing network {network_id}"
@@ -49,6 +50,20 @@ def _check_addresses(view: View) -> Iterator[str]:
     for status in view.network_statuses.values():
         if view.ledger.addresses.count_in_use(status.id) != counts[status.id]:
             yield f'the address index has a wrong total for network "{status.name}"'
+
+
+def _count_successors(view: View) -> Counter[tuple[str, str]]:
+    """Count the further tasks that may hold each address: those of one replica on one node, if at most one should run."""
+    holders: dict[tuple[str, str, ServiceId, int, NodeId], list[Task]] = {}
+    for task in view.tasks.values():
+        for attachment in attachments_held(task, view.statuses.get(task.id)):
+            for text in addresses_of(attachment):
+                holders.setdefault((attachment.network, text, task.service_id, task.slot, task.node_id), []).append(task)
+    successors: Counter[tuple[str, str]] = Counter()
+    for (network_id, text, _, _, node_id), tasks in holders.items():
+        if node_id and sum(TaskState.READY < task.desired <= TaskState.COMPLETE for task in tasks) <= 1:
+            successors[network_id, text] += len(tasks) - 1
+    return successors
 
 
 def _held(view: View) -> Iterator[Attachments]:

@@ -18,6 +18,7 @@ from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
 from stackd.engine.schedule.group_order import TaskGroups, most_constrained_first
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
+from stackd.engine.schedule.member_addresses import with_member_addresses
 from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
@@ -144,7 +145,7 @@ def _assign_group(
         for task in batch:
             if task.id in placements.assigned:
                 given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
-                assigned = _assign_task(draft, task, placements.assigned[task.id], given, owner)
+                assigned = _assign_task(draft, service, task, placements.assigned[task.id], given, owner)
                 leave_disposable_volumes(draft, service, assigned)
                 hold_volumes(draft, service, assigned, task_volumes(draft, task))
         _mark_pending(
@@ -182,9 +183,10 @@ def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator
     yield from draft.budgeted(service_id, [rest[at : at + BATCH_SIZE] for at in range(0, len(rest), BATCH_SIZE)])
 
 
-def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic, network_task: TaskId) -> Task:
+def _assign_task(draft: Draft, service: Service, task: Task, node_id: NodeId, given: Generic, network_task: TaskId) -> Task:
     task = draft.tasks.get(task.id) or task  # the allocator may have added addresses since the task was created
     task = msgspec.structs.replace(task, node_id=node_id, generic=given, network_task=network_task)
+    task = with_member_addresses(draft, service, task)
     draft.put(task)
     status = draft.status_of(task.id)
     if status.reason in EXCUSED and (rollout := draft.rollouts.get(task.service_id)) and rollout.state in ACTIVE:

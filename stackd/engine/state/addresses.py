@@ -51,8 +51,8 @@ class AddressIndex:
         return other
 
     def uses(self, network: NetworkId, text: str) -> int:
-        """Return the number of tasks, services, containers and proxies that have the IP address `text` on a network. More than
-        one indicates a bug.
+        """Return the number of tasks, services, containers and proxies that have the IP address `text` on a network. Only a
+        member's task and its successor share one.
         """
         return self._uses.get(f"{network} {text}") or 0
 

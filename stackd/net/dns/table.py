@@ -109,6 +109,9 @@ class DnsTable:
         affected = _names_of(service, added) | (_names_of(known.service, removed) if known else set())
         self._change_entries(service.id, affected, _entries(names, affected))
         self._change_owners(_targets(known, removed), _targets(names, added))
+        if freed := {task.target.v4 for task in removed if task.target.v4 not in self._owners}:
+            heirs = (task for task in names.tasks.values() if task.target.v4 in freed)  # of a member's shared address
+            self._change_owners(set(), _targets(names, heirs))
 
     def remove(self, id: ServiceId) -> None:
         """Remove a service from the DNS table, if it is present."""
@@ -267,7 +270,8 @@ def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
             by_hostname.setdefault(task.hostname, []).append(task)
     for hostname, own in by_hostname.items():
         claim = claim_to(service, own[0].member.hostname)
-        entries[hostname] = _combined(service, [task.entry for task in own])._replace(claim=claim)
+        by_address = {(task.target.v4, task.target.v6): task.entry for task in own}  # a member's successor has the same
+        entries[hostname] = _combined(service, list(by_address.values()))._replace(claim=claim)
     ready = _combined(service, [names.tasks[member].entry for member in service.listed])
     found = _entry(service, names.virtual, SERVICE_TTL_SECONDS) if names.virtual.addresses else ready
     claims = {name: claim_to(service, name) for name in (*service.aliases, service.name)}

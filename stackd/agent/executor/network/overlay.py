@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from contextlib import suppress
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import process_identity
+from stackd.agent.executor.network.address_holders import AddressHolders
 from stackd.agent.executor.network.previous_ports import PreviousPorts
 from stackd.agent.executor.network.proxy_namespace import ProxyNamespace
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_ENCRYPTION_FEATURE, OVERLAY_FEATURE
-from stackd.base.errors import TaskFault
+from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.status import TaskStatus
@@ -60,6 +61,7 @@ class OverlayNetworks:
         self._changed = changed
         self._repair_others = repair_others
         self._reconciler: OverlayReconciler | None = None
+        self._holders = AddressHolders(_is_alive)
         self.error = ""
         """The reason why `open` has failed, or ""."""
         self._proxy = ProxyNamespace(state_dir)
@@ -105,7 +107,8 @@ class OverlayNetworks:
         """
         reconciler = OverlayReconciler(self._state_dir, self._changed, self._repair_others)
         try:
-            members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in running]
+            connected = self._holders.restore(running)
+            members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in connected]
             reconciler.open([*members, *self._proxy.members()])
         except (OSError, NftFailed) as error:
             if not self.error:
@@ -145,12 +148,27 @@ class OverlayNetworks:
         return await asyncio.to_thread(self._reconciler.observations) if self._reconciler is not None else ()
 
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Create the overlay interfaces in a task's network namespace. Raises TaskFault."""
+        """Create the overlay interfaces in a task's network namespace. If its predecessor still has its addresses, leave that
+        to `finish_joining`. Raises TaskFault.
+        """
         if self._reconciler is None or not (record.address or record.engine):
             return
         member = _member(task_id, record)
         _check_subnets(record)
-        self._reconciler.attach(member, _namespace(record))
+        if self._holders.take(task_id, record):
+            self._reconciler.attach(member, _namespace(record))
+            self._holders.stop_waiting(task_id)
+
+    def finish_joining(self, task_id: TaskId) -> None:
+        """Create the interfaces that `join` has left out, before the task's program starts. Raises TaskFault."""
+        record = self._holders.waiting_record(task_id)
+        if self._reconciler is None or record is None:
+            return
+        if not self._holders.take(task_id, record):
+            message = "cannot attach the task to its networks: another task on this node still has its address"
+            raise TaskFault("net.attach", message, retry=Retry.LATER)
+        self._reconciler.attach(_member(task_id, record), _namespace(record))
+        self._holders.stop_waiting(task_id)
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
         """Attach the network namespace of the node's HTTP reverse proxy (ingress) to exactly these overlay networks, and return
@@ -188,6 +206,7 @@ class OverlayNetworks:
         """Disconnect a container from its overlay networks while it keeps running."""
         if self._reconciler is not None:
             self._reconciler.release(task_id)
+        self._holders.forget(task_id)
 
     def record_ports(self, service: str, ports: Set[int]) -> None:
         """Remember the TCP ports on which a stopping task listened, so that its replacement gets traffic only once it listens
@@ -203,6 +222,7 @@ class OverlayNetworks:
         """Delete the interfaces of a removed task."""
         if self._reconciler is not None:
             self._reconciler.detach(task_id)
+        self._holders.forget(task_id)
 
 
 def overlay_addresses(context: TaskContext) -> dict[str, str]:
@@ -224,13 +244,11 @@ def check_networks(state_dir: Path) -> tuple[int, list[str]]:
     tasks: dict[str, str] = {}
     kernel = OverlayKernel(state_dir.resolve())
     try:
-        for path in (state_dir / "tasks").glob("*"):
-            record = TaskDirectory(path).record()
-            if record is not None and record.attachments and _is_alive(record):
-                name = endpoint_name(TaskId(path.name))
-                endpoints[name] = OverlayEndpoint(_namespace(record))
-                tasks[name] = record.name
-                interfaces += _interfaces(name, record)
+        for task_id, record, _ in AddressHolders(_is_alive).restore(_tasks_with_addresses(state_dir)):
+            name = endpoint_name(task_id)
+            endpoints[name] = OverlayEndpoint(_namespace(record))
+            tasks[name] = record.name
+            interfaces += _interfaces(name, record)
         for member, namespace in ProxyNamespace(state_dir).members():
             endpoints[member.name] = OverlayEndpoint(namespace)
             tasks[member.name] = "the proxy"
@@ -245,6 +263,14 @@ def check_networks(state_dir: Path) -> tuple[int, list[str]]:
         kernel.close()
         for endpoint in endpoints.values():
             endpoint.close()
+
+
+def _tasks_with_addresses(state_dir: Path) -> Iterator[tuple[TaskId, TaskRecord, bool]]:
+    """Yield the live tasks that have overlay addresses, each with a flag that says if it has started."""
+    for directory in map(TaskDirectory, (state_dir / "tasks").glob("*")):
+        record = directory.record()
+        if record is not None and record.attachments and _is_alive(record):
+            yield TaskId(directory.path.name), record, directory.started()
 
 
 def _bridge_subnet(record: TaskRecord) -> IPv4Network:

@@ -185,6 +185,7 @@ class ProcessController:
         state, pid = await self._query_status(monitor) if self._directory.started() else ("ready", 0)
         if state != "running":
             with before_program():
+                await in_thread(lambda: self._host.networks.finish_joining(self._context.id))
                 pid = await self._start_process(monitor)
             await confine_older_task(self._host, self._context, pid)
         image = self._host.images.claimed(self._directory.path)

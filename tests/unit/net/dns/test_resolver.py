@@ -54,6 +54,16 @@ def test_task_resolves_by_its_task_name_and_by_its_hostname() -> None:
     assert records_for("db2000000000", A, named) == ["10.0.0.3"]  # the default hostname is the ID's prefix, as in Docker
 
 
+def test_address_that_a_member_shares_with_its_prepared_successor_is_listed_once_and_outlasts_it() -> None:
+    old, new = (a_member("db", number, "10.0.0.2", hostname="db-1") for number in (1, 2))
+    table = a_table(a_service("shop", "db", old))
+    name = table.owner(bytes([10, 0, 0, 2]))
+    table.put(a_service("shop", "db", old, new))
+    assert [len(entry.v4) for entry in table.find(b"\x04db-1\0")] == [1]
+    table.put(a_service("shop", "db", old))
+    assert table.owner(bytes([10, 0, 0, 2])) == name != b""
+
+
 def test_hostname_shared_by_several_tasks_resolves_to_all_of_them() -> None:
     members = [a_member("db", slot, f"10.0.0.{slot}", hostname="db-host") for slot in (2, 3)]
     assert records_for("db-host", A, a_table(a_service("shop", "db", *members))) == ["10.0.0.2", "10.0.0.3"]

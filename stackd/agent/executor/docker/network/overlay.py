@@ -257,6 +257,7 @@ class ContainerNetworks:
             if _read(directory / _GATE_PASSED) == init:
                 return
             await self.connect(context, container)
+            await asyncio.to_thread(self.overlay.finish_joining, context.id)
             is_alive, on_open = partial(_is_same_process, container.pid, init), partial(_write, directory / _GATE_PASSED, init)
             exec_errno = await asyncio.to_thread(start_gate.open_gate, directory / _START_GATE, is_alive, on_open)
             on_open()  # it may have passed the gate earlier
@@ -373,6 +374,7 @@ class ContainerNetworks:
         directory = self._directory(task_id)
         if not is_gated:
             await asyncio.to_thread(self.overlay.join, task_id, record)
+            await asyncio.to_thread(self.overlay.finish_joining, task_id)
         await asyncio.to_thread(self._resolver.register, task_id, record, directory.path)
         await self._serve_dns(task_id, record)
         if is_gated:
