@@ -37,6 +37,7 @@ from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
 from stackd.engine.orchestrate.member_waits import mark_waiting_peers, record_awaited
+from stackd.engine.orchestrate.path_verdicts import record_blocked_paths
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
 from stackd.engine.orchestrate.suspension import review_ordered_stops, suspend_for_databases
@@ -117,6 +118,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         run_stage("previews", partial(expire_previews, draft, dirty))
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
+    run_stage("paths", partial(record_blocked_paths, draft, dirty))
     run_stage("deadlines", partial(extend_deadlines, draft))
     run_stage("stops", partial(mark_waiting_stops, draft, dirty))
     run_stage("groups", partial(mark_waiting_peers, draft, dirty))

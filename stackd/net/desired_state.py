@@ -39,6 +39,8 @@ class NetworkMember(Record):
     """The task gets connections before it is healthy, as a member or under Compose, while its service has no other."""
     seeks_peers: bool = False
     """The task is slow to listen, perhaps because it first looks for itself and its peers in DNS."""
+    is_cut_off: bool = False
+    """The path between this node and the task's is blocked, so virtual IPs lead to it only while they have no other."""
 
     @property
     def is_in_dns(self) -> bool:

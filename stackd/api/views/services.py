@@ -100,7 +100,8 @@ class OutcomeView(View, frozen=True, kw_only=True):
     """The state of a service's latest change.
 
     - `state`: waiting | rolling | paused | converged | failed.
-    - `cause`: for a failure, frozen | update-failed | not-restarted | rejected | deadline | no-node | dependency. `message`
+    - `cause`: for a failure, frozen | update-failed | not-restarted | rejected | deadline | no-node | unreachable |
+      dependency. `message`
       describes it.
     - `rollback`: the description of the completed rollback that has restored the present version, or "".
     - `has_deadline`: the change will get a result without anybody's decision.

@@ -42,6 +42,8 @@ def _may_repair(view: View, failed: Revision, service: Service, cause: Cause, ea
         return False  # it worked when the revision ended
     if cause.kind is CauseKind.NO_NODE:
         return earlier is None or _needs_more_of_nodes(view, service, earlier)
+    if cause.kind is CauseKind.UNREACHABLE:
+        return False  # probes alone undo nothing
     if cause.kind is CauseKind.DEPENDENCY:
         return False  # the dependency's own failure decides
     stack = view.stacks.get(service.stack)

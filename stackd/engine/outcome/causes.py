@@ -52,9 +52,15 @@ def find_failure(view: View, service: Service, condition: ServiceCondition | Non
         return None
     found = (one for one in stuck_tasks(view, service, scope) if _fails_deployment(view, service, one))
     if (stuck := max(found, key=lambda one: one.is_rejected, default=None)) is None:
-        return None
+        return _unreachable(service, condition)
     kind = CauseKind.REJECTED if stuck.is_rejected else CauseKind.NO_NODE
     return Cause(kind=kind, service=service.name, detail=stuck.reason, slot=stuck.slot)
+
+
+def _unreachable(service: Service, condition: ServiceCondition | None) -> Cause | None:
+    if condition is None or condition.kind is not ConditionKind.UNREACHABLE:
+        return None
+    return Cause(kind=CauseKind.UNREACHABLE, service=service.name, detail=condition.message)
 
 
 def _fails_deployment(view: View, service: Service, stuck: StuckTask) -> bool:

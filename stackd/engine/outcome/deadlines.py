@@ -16,6 +16,7 @@ from stackd.engine.orchestrate.served_ports import guessed_delay, is_unreachable
 from stackd.engine.outcome.absent_data import awaits_data_nodes, services_whose_data_returns
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.data_waits import find_data_wait
+from stackd.engine.slots.entry_reach import nodes_holding_update
 from stackd.engine.slots.group_turns import find_group_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
@@ -77,7 +78,7 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
     if rollout is None or not 0 < due <= draft.now:
         return False
     rollout, config = put_rollout(draft, rollout, progress_at=draft.now), update_config_of(service, rollout)
-    if has_excused_wait(draft, service) or is_restart_due(draft, service):
+    if has_excused_wait(draft, service) or is_restart_due(draft, service) or nodes_holding_update(draft, service):
         return False
     if is_ready_to_stop(draft, service) or databases_holding_update(draft, service):
         return False

@@ -83,6 +83,8 @@ def _inspect(
     if marked is not None:
         leaving = filter(None, map(view.tasks.get, islice(view.keys(Task, f"leaving:{service.id}"), 1)))
         condition, cause = read({*marked, *map(slot_key, leaving), *([known.slot] if known and known.slot else ())})
+        if _kind_of(cause) is CauseKind.UNREACHABLE:
+            return read(None)  # it counts only if no slot has a failure of its own
         if cause is not None and (cause.slot is None or cause.kind is _kind_of(known)):
             return condition, cause if cause.slot is None else known
         if cause is None and (condition or _is_starting(view, service) or stored.state is OutcomeState.CONVERGED):

@@ -51,6 +51,7 @@ class _HomeChooser:
         self._view, self._nodes, self._service, self._spec = view, nodes, pending.service, pending.spec
         self._needs = TaskRequirements.of(pending.spec, pending.network_drivers, pending.avoids, pending.service)
         self._filters = [one for one in applicable_filters(self._needs) if one is not READY]
+        self._path_ranks = pending.path_ranks
         self._charged: dict[NodeId, NodeInfo] = {}
         self._tied = groups.group_of(pending.service, whole_stack=False)
         self._whole = groups.group_of(pending.service)
@@ -120,7 +121,7 @@ class _HomeChooser:
             yield from homes
             return
         yield from self._first_to_fit(tied, filter(None, map(self._nodes.get, homes)))
-        by_load = sorted(self._nodes.all(), key=lambda info: (info.tasks_total, info.id))
+        by_load = sorted(self._nodes.all(), key=lambda info: (self._path_ranks.get(info.id, 0), info.tasks_total, info.id))
         yield from self._first_to_fit(self._whole, by_load) or self._first_to_fit(tied, by_load)
 
     def _occupied(self, members: Sequence[Member]) -> list[NodeId]:

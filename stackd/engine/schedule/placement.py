@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.filter_details import describe_shortfall
@@ -31,6 +32,9 @@ class TaskGroup:
 
     `network_drivers` are the drivers of their networks, and `avoids` the nodes that store outdated data under the name of one
     of their volumes. `beside` has the node of the old task for each start-first replacement in an update.
+
+    `path_ranks` has the nodes that are behind blocked paths. Each is used only if those of a lower rank are full or, with
+    `are_members`, have a member already.
     """
 
     service: Service
@@ -39,6 +43,8 @@ class TaskGroup:
     network_drivers: Sequence[str] = ()
     avoids: frozenset[NodeId] = frozenset()
     beside: Mapping[TaskId, NodeId] = field(default_factory=dict)
+    path_ranks: Mapping[NodeId, int] = field(default_factory=dict)
+    are_members: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +96,10 @@ class _GroupPlacer:
         self._filters = applicable_filters(self._requirements)
         self._nodes = nodes
         self._beside = group.beside
-        self._tree: SpreadTree | None = None
+        self._path_ranks = group.path_ranks
+        self._worst_rank = max(group.path_ranks.values(), default=0)
+        self._are_members = group.are_members
+        self._trees: dict[int, SpreadTree] = {}
         self._exhausted: PlacementFailure | None = None
 
     def exclude_replaced(self, discounts: Sequence[ReusableResources]) -> None:
@@ -106,25 +115,46 @@ class _GroupPlacer:
         if task.node_id:
             self._confirm(task, reusable)
             return
-        tree = self._spread_tree()
+        for path_rank in range(self._worst_rank_for(task) + 1):
+            if self._put_within(path_rank, task, reusable):
+                return
+        self.result.unplaced[task.id] = self._failure_on_all_nodes()
+
+    def _worst_rank_for(self, task: Task) -> int:
+        """Return the worst path rank that a task accepts. A start-first one would rather give way to stop-first."""
+        if task.id in self._beside and not self._are_members:
+            return self._path_ranks.get(self._beside[task.id], 0)
+        return self._worst_rank
+
+    def _put_within(self, path_rank: int, task: Task, reusable: ReusableResources | None) -> bool:
+        """Assign a task to the best node of this path rank or a better one. Return False if none accepts it."""
+        tree = self._spread_tree(path_rank)
         best = tree.best()
         own = self._predecessor_node(reusable)
-        if own is not None and (best is None or tree.score(own) <= tree.score(best)):
+        if own is not None and self._is_within(path_rank, own) and (best is None or tree.score(own) <= tree.score(best)):
             self._assign(task, own, reusable)
         elif best is not None:
-            self._assign(task, self._old_node_if_as_good(task, best), None)
+            self._assign(task, self._old_node_if_as_good(path_rank, task, best), None)
         else:
-            self.result.unplaced[task.id] = self._failure_on_all_nodes()
+            return False
+        return True
 
-    def _old_node_if_as_good(self, task: Task, best: NodeInfo) -> NodeInfo:
+    def _is_within(self, path_rank: int, info: NodeInfo) -> bool:
+        if path_rank == self._worst_rank:
+            return True
+        if self._are_members and info.tasks_of_service:
+            return False  # the path will be repaired, but two members' data would stay on one node
+        return self._path_ranks.get(info.id, 0) <= path_rank
+
+    def _old_node_if_as_good(self, path_rank: int, task: Task, best: NodeInfo) -> NodeInfo:
         """Choose the node for a start-first replacement: the old task's node if it has room for both tasks and ranks as well as
-        `best` once the old task has stopped, otherwise `best`. Otherwise return `best`.
+        `best` once the old task has stopped, otherwise `best`.
         """
         own = self._nodes.get(self._beside[task.id]) if task.id in self._beside else None
-        if own is None or self._failed_filter(own) is not None:
+        if own is None or self._path_ranks.get(own.id, 0) > path_rank or self._failed_filter(own) is not None:
             return best
-        own_groups, (failures, of_service, _) = self._spread_tree().score(own)
-        best_groups, best_rank = self._spread_tree().score(best)
+        own_groups, (failures, of_service, _) = self._spread_tree(path_rank).score(own)
+        best_groups, best_rank = self._spread_tree(path_rank).score(best)
         is_as_good = all(mine <= theirs + 1 for mine, theirs in zip(own_groups, best_groups, strict=True))
         return own if is_as_good and (failures, of_service - 1) <= best_rank[:2] else best
 
@@ -145,8 +175,8 @@ class _GroupPlacer:
         self.result.assigned[task.id] = info.id
         if given:
             self.result.given[task.id] = given
-        if self._tree is not None:
-            self._tree.record_placement(info)
+        for tree in self._trees.values():
+            tree.record_placement(info)
 
     def _predecessor_node(self, reusable: ReusableResources | None) -> NodeInfo | None:
         """Return the node of the task being replaced if the new task passes the scheduler filters there once it reuses the old
@@ -157,11 +187,14 @@ class _GroupPlacer:
             return None
         return info
 
-    def _spread_tree(self) -> SpreadTree:
+    def _spread_tree(self, path_rank: int) -> SpreadTree:
         """Return the tree that groups the nodes by spread placement preferences, building it on first use."""
-        if self._tree is None:
-            self._tree = SpreadTree(self._spread, self._nodes, lambda info: self._failed_filter(info) is None)
-        return self._tree
+        if path_rank not in self._trees:
+            self._trees[path_rank] = SpreadTree(self._spread, self._nodes, partial(self._accepts, path_rank))
+        return self._trees[path_rank]
+
+    def _accepts(self, path_rank: int, info: NodeInfo) -> bool:
+        return self._is_within(path_rank, info) and self._failed_filter(info) is None
 
     def _failed_filter(self, info: NodeInfo) -> Filter | None:
         return first_failed_filter(self._filters, self._requirements, info)

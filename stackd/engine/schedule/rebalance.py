@@ -16,6 +16,7 @@ from stackd.engine.schedule.filters import applicable_filters, first_failed_filt
 from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
+from stackd.engine.schedule.path_ranks import rank_by_paths
 from stackd.engine.slots.members import members_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
@@ -98,6 +99,7 @@ class _ServiceRebalancer:
         self._wanted = DesiredSpec(draft, service)
         self._requirements = TaskRequirements.of(self._wanted.spec, service=service)
         self._filters = applicable_filters(self._requirements)
+        self._path_ranks = rank_by_paths(draft, service, self._wanted.spec)
         self.begun = False
 
     def begin(self) -> None:
@@ -124,10 +126,10 @@ class _ServiceRebalancer:
         return [task.node_id for task in old if task is not None and is_live(task)]
 
     def _accepts_task(self, info: NodeInfo) -> bool:
-        """Return True if a task may be moved to this node now: it passes the scheduler filters and has been ready for
-        NODE_READY_DELAY. If only the delay is missing, schedule another check.
+        """Return True if a task may be moved to this node now: it passes the scheduler filters, is behind no blocked
+        path, and has been ready for NODE_READY_DELAY. If only the delay is missing, schedule another check.
         """
-        if first_failed_filter(self._filters, self._requirements, info) is not None:
+        if info.id in self._path_ranks or first_failed_filter(self._filters, self._requirements, info) is not None:
             return False
         settled = after(info.status.at, NODE_READY_DELAY)
         self._draft.wake(settled, self._service.id)

@@ -21,6 +21,7 @@ from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.member_addresses import with_member_addresses
 from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
+from stackd.engine.schedule.path_ranks import rank_by_paths
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.schedule.restore_gate import hold_for_restores
 from stackd.engine.schedule.shared_network import beside_network_users, find_network_owners
@@ -39,6 +40,7 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.groups import has_members
 from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import Generic
@@ -115,6 +117,7 @@ def _assign_group(
         return
     nodes.start_group(service, digest)
     spec = spec_of(draft, digest)
+    path_ranks = rank_by_paths(draft, service, spec)
     for volumes, batch in _by_data(draft, service, spec, _batches(draft, service_id, tasks)):
         missing = tuple(name for name in volumes if is_missing(draft, name))
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
@@ -134,6 +137,8 @@ def _assign_group(
                 for task in batch
                 if task.order is None and task.id not in discounts and (old := draft.tasks.get(task.replaces)) and is_live(old)
             },
+            path_ranks=path_ranks,
+            are_members=bool(path_ranks) and has_members(draft, service),
         )
         group = replace(group, tasks=pinned_to_home_nodes(draft, ties, nodes, group))
         placements = place(group, nodes, discounts)

@@ -41,6 +41,18 @@ def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider,
             draft.event("rollout.gave_way", name, f"falling back to stop-first: {why}", stack=group.service.stack)
     placements.assigned |= second.assigned
     placements.given |= second.given
+    if group.path_ranks:
+        _place_behind_blocked_paths(group, nodes, placements)
+
+
+def _place_behind_blocked_paths(group: TaskGroup, nodes: NodeProvider, placements: Placements) -> None:
+    """Give the start-first tasks that are left any node, however badly it is connected."""
+    tasks = [task for task in group.tasks if task.id in placements.unplaced and task.id in group.beside]
+    last = place(replace(group, tasks=tasks, beside={}), nodes, {})
+    for task_id in last.assigned:
+        del placements.unplaced[task_id]
+    placements.assigned |= last.assigned
+    placements.given |= last.given
 
 
 def _capacity_will_be_freed(view: View, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> bool:

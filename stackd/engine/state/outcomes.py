@@ -37,7 +37,11 @@ class CauseKind(enum.StrEnum):
     REJECTED = "rejected"
     DEADLINE = "deadline"
     NO_NODE = "no-node"
+    UNREACHABLE = "unreachable"
     DEPENDENCY = "dependency"
+
+
+levels.members_since(9, CauseKind.UNREACHABLE)
 
 
 class Cause(Record):

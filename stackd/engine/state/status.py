@@ -39,6 +39,18 @@ dockerd. Below it, such a node keeps its tasks.
 """
 
 
+BLOCKED_SENDERS_LEVEL = 9
+
+
+class BlockedSender(Record):
+    """A node whose probes on one path don't arrive."""
+
+    needs_level: ClassVar[int] = BLOCKED_SENDERS_LEVEL
+
+    path: str
+    node_id: NodeId
+
+
 class NodeStatus(Record, tag="node-status"):
     """The observed state of a node.
 
@@ -55,6 +67,7 @@ class NodeStatus(Record, tag="node-status"):
     - `is_daemon_stopping`: the daemon has announced that it exits, and leaves its tasks running.
     - `tunnel_address`: its stable address inside the WireGuard tunnel, or "" while the cluster doesn't encrypt all traffic.
     - `is_named_by_tunnel`: other nodes know it by that address, because its real one belongs to a NAT router.
+    - `blocked`: the nodes from which it receives nothing, as far as that is known (`blocked_paths`).
     """
 
     id: NodeId
@@ -75,6 +88,7 @@ class NodeStatus(Record, tag="node-status"):
     is_daemon_stopping: Annotated[bool, since(9)] = False
     tunnel_address: Annotated[str, since(9)] = ""
     is_named_by_tunnel: Annotated[bool, since(9)] = False
+    blocked: Annotated[tuple[BlockedSender, ...], since(BLOCKED_SENDERS_LEVEL)] = ()
 
     @property
     def key(self) -> str:

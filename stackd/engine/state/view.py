@@ -141,7 +141,9 @@ def buckets_of(row: Row) -> tuple[str, ...]:
         case Node():
             return ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
         case NodeStatus():
-            return (f"node-state:{row.state}",)
+            silent = ("silent-peers",) if any(report.silent for report in row.description.paths) else ()
+            blocked = ("blocked-senders",) if row.blocked else ()
+            return (f"node-state:{row.state}", *silent, *blocked)
         case Network():
             return f"networks:{row.stack}", f"network-name:{row.name.lower()}"
         case NetworkStatus():

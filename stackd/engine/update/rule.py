@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from stackd.base.time import after
+from stackd.engine.slots.entry_reach import would_cut_off
 from stackd.engine.slots.members import Member, Members, members_of
 from stackd.engine.slots.readiness import is_ready, is_stable, monitor_end, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
@@ -63,6 +64,8 @@ def awaited_members(members: Members, tasks: Iterable[Task]) -> list[Member]:
 def may_take_over(slots: SlotSet, replica: Replica, *, is_proven: bool) -> bool:
     """Return True if a replica's new task ends its turn now, and any old task beside it may stop."""
     if not is_proven or replica.new is None or replica.phase is not Phase.WATCHED or not replica.is_switching:
+        return False
+    if would_cut_off(slots.draft, slots.service, replica.new):
         return False
     return takes_over_at(slots.draft, slots.service, replica.slot, replica.new) <= slots.draft.now
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from stackd.base.time import after
 from stackd.engine.slots.dependent_waits import awaited_dependents, waits_for_dependents
+from stackd.engine.slots.entry_reach import would_cut_off
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.restart_attempts import attempts_so_far
@@ -120,14 +121,17 @@ class Turns:
         return replica.is_up and new is not None and (new.order or self._config.order) is UpdateOrder.START_FIRST
 
     def _can_start(self, replica: Replica) -> bool:
-        """Return True if a replica has nothing to lose, or its new task is prepared. For start-first, accepted is enough."""
+        """Return True if a replica has nothing to lose, or its new task is prepared where requests can reach it. For
+        start-first, accepted is enough.
+        """
         new = replica.new
         if new is not None and new.gate is not None and new.gate.not_before > self._draft.now:
             return False
         if not replica.is_up or needs_address_of(self._slots.wanted.spec, replica.old):
             return True
         state = self._draft.status_of(new.id).state if new is not None else TaskState.NEW
-        return state > TaskState.ASSIGNED if self._starts_first(replica) else state is TaskState.READY
+        is_prepared = state > TaskState.ASSIGNED if self._starts_first(replica) else state is TaskState.READY
+        return new is not None and is_prepared and not would_cut_off(self._draft, self._service, new)
 
     def _start_turn(self, replica: Replica) -> None:
         slots, new = self._slots, replica.new or self._prepare(replica)

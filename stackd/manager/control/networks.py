@@ -17,6 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
+from stackd.engine.state.blocked_paths import blocked_paths
 from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.store import View
@@ -24,7 +25,6 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import is_running
-from stackd.manager.networks.probe_peers import blocked_paths
 from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import vip_backends

@@ -25,6 +25,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
+from stackd.manager.deploy.blocked_placements import blocked_placement_warnings
 from stackd.manager.deploy.moved_tags import left_behind_warnings, moved_tag_warnings, moved_tags
 from stackd.manager.deploy.orphaned_volumes import orphan_warnings, orphaned_volumes
 from stackd.manager.deploy.plan_changes import (
@@ -133,6 +134,7 @@ def make_plan(
             *changed_option_warnings(before, after, (one.name for one in touched)),
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, after, {one.stack for one in changed.values()}),
+            *blocked_placement_warnings(after, changed),
             *member_warnings(before, after, list(changed)),
             *planned_data_warnings(before, after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *losses,

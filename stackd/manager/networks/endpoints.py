@@ -13,6 +13,7 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
+from stackd.engine.state.blocked_paths import is_blocked, network_path
 from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import AttachedContainer, Cluster, Service, Task
@@ -29,6 +30,7 @@ from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.networks.blocked_senders import BlockedSenders
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.manager.networks.tunnel_hosts import TunnelHosts
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
@@ -120,6 +122,7 @@ class ClusterEndpoints:
         self._peers: tuple[WireGuardPeer, ...] | None = None
         self._stage = current_stage(view)
         self.tunnel = TunnelHosts()
+        self._blocked = BlockedSenders(view)
         self._members = MemberIndex()
         self.proxy_endpoints = ProxyEndpoints(view)
         for status in view.node_statuses.values():
@@ -161,14 +164,25 @@ class ClusterEndpoints:
         """
         if not self._host(node_id, network):
             return []
-        return [member for member in self._members.of(network, service) if member.node_id != node_id]
+        members = self._members.of(network, service)
+        return [self._as_seen_from(node_id, network, member) for member in members if member.node_id != node_id]
 
     def remote_member(self, network: NetworkId, part: MemberKey, node_id: NodeId) -> NetworkMember | None:
         """Return the overlay network details of the task that `part` (service ID, task ID) names, or None unless it runs on a
         node other than `node_id` and is reachable from it.
         """
         member = self._members.one(network, part) if self._host(node_id, network) else None
-        return member if member is not None and member.node_id != node_id else None
+        if member is None or member.node_id == node_id:
+            return None
+        return self._as_seen_from(node_id, network, member)
+
+    def _as_seen_from(self, node_id: NodeId, network: NetworkId, member: NetworkMember) -> NetworkMember:
+        if not self._blocked:
+            return member
+        path = network_path(is_encrypted=self._is_encrypted(network))
+        if is_blocked(self._view, node_id, member.node_id, [path]):
+            return msgspec.structs.replace(member, is_cut_off=True)
+        return member
 
     def notice(self, changes: Changes) -> set[Change]:
         """Update the index of tasks on overlay networks from an applied Raft log entry, and return the (network, (service,
@@ -196,9 +210,15 @@ class ClusterEndpoints:
                 self._forget_removed_networks()
         for task_id in tasks:
             changed |= self._update_task(task_id)
+        for node_id in self._blocked.notice(changes):
+            changed |= {(network, WHOLE) for network in self._networks_on(node_id)}
         for network, node_id in self.proxy_endpoints.notice(changes):
             changed |= {(network, (PROXY_SERVICE_ID, proxy_task_id(node_id))), *self._update_proxy_endpoint(node_id)}
         return changed
+
+    def _networks_on(self, node_id: NodeId) -> set[NetworkId]:
+        owners = endpoint_owners_on(self._view, node_id)
+        return {attachment.network for owner in owners for attachment in owner.attachments} & self._members.networks
 
     def _forget_removed_networks(self) -> None:
         for network in self._encrypted.keys() - self._members.networks:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.state.blocked_paths import MESH_PATHS, is_blocked
 from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.model import Cluster, Task
 from stackd.engine.state.node_addresses import data_path_name_of
@@ -19,6 +20,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.networks.blocked_senders import BlockedSenders
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.senders import VxlanSenders
 from stackd.manager.networks.tunnel_hosts import TunnelHosts
@@ -55,6 +57,7 @@ class MeshPorts:
         self._senders = VxlanSenders()
         self._tunnel = TunnelHosts()
         self._uses_tunnel = current_stage(view).sends_in_tunnel
+        self._blocked = BlockedSenders(view)
         self._path_mtu = view.cluster.path_mtu if view.cluster is not None else 0
         self._waiting = WaitingServices(view, self._faults, connections_wait)
         self._waiting_ports = self._find_waiting_ports()
@@ -88,6 +91,8 @@ class MeshPorts:
             changed.add(ALL)
         for task_id in tasks:
             changed |= self._update_task(task_id)
+        if self._blocked.notice(changes):
+            changed.update(self._tasks)
         if self._waiting.notice(changes) or any(isinstance(row, Endpoint) for row in changes.puts):
             before, self._waiting_ports = self._waiting_ports, self._find_waiting_ports()
             changed |= {WAITING} if before != self._waiting_ports else set()
@@ -103,19 +108,27 @@ class MeshPorts:
         """
         wanted = set(ports) - {WAITING}
         complete = ALL in wanted
+        cut_off = self._hosts_cut_off_from(node_id)
         return NodeMeshPorts(
             here=self._hosts.get(node_id, ""),
             hosts=tuple(sorted(self._hosts.values())),
             complete=complete,
             senders=self._senders.addresses if complete else (),
-            entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
+            entrances=tuple(self._mesh_port(port_key, cut_off) for port_key in sorted(self._tasks if complete else wanted)),
             waiting=self._waiting_ports,
             path_mtu=self._path_mtu,
             tunnel=tuple(self._tunnel.by_host.values()) if complete and self._uses_tunnel else None,
         )
 
-    def _mesh_port(self, port_key: PortKey) -> MeshPort:
-        tasks = Counter(self._tasks.get(port_key, {}).values())
+    def _hosts_cut_off_from(self, node_id: NodeId) -> set[str]:
+        if not self._blocked:
+            return set()
+        return {host for other, host in self._hosts.items() if is_blocked(self._view, node_id, other, MESH_PATHS)}
+
+    def _mesh_port(self, port_key: PortKey, cut_off: set[str]) -> MeshPort:
+        """Return a port with its backends. Those on the hosts in `cut_off` are left out while it has others."""
+        hosts = self._tasks.get(port_key, {}).values()
+        tasks = Counter(host for host in hosts if host not in cut_off) or Counter(hosts)
         shares = tuple(HostWeight(host=host, tasks=number) for host, number in sorted(tasks.items()))
         return MeshPort(protocol=port_key[0], number=port_key[1], service=self._services.get(port_key, ""), shares=shares)
 

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 from stackd.api.views import NETWORK_PROBLEM, ProblemView
 from stackd.engine.allocate.networks import hidden_routes
+from stackd.engine.state.blocked_paths import BlockedPath, blocked_paths
 from stackd.engine.state.node_addresses import data_path_address_of
 from stackd.engine.state.tunnel_stage import TUNNEL_PATH
 from stackd.engine.state.view import View
 from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_problem
 from stackd.manager.core.lookup import node_name
-from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
 from stackd.manager.views.nodes import node_warnings
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.net.firewall.commands import Firewall
@@ -52,7 +52,7 @@ def path_problems(view: View) -> Iterator[ProblemView]:
 
     The routing mesh uses the same port as overlay networks, so it is mentioned only if they work.
     """
-    blocked = list(blocked_paths(view))
+    blocked = [found for found in blocked_paths(view) if found.path in PATH_NAMES]
     closed = {(one.receiver.id, sender.id) for one in blocked if one.path == OVERLAY for sender in one.senders}
     for one in blocked:
         senders = tuple(sender for sender in one.senders if one.path != MESH or (one.receiver.id, sender.id) not in closed)

@@ -32,13 +32,13 @@ from stackd.manager.views.image_lookups import lookup_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.members import member_problems
 from stackd.manager.views.network_problems import network_problems
+from stackd.manager.views.node_problems import node_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.ports import port_problems
 from stackd.manager.views.problems import (
     Troubles,
     by_urgency,
-    node_problems,
     notification_problems,
     source_problems,
     stack_problems,

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ACT as ACT
 from stackd.api.views import KNOW as KNOW
 from stackd.api.views import ProblemView, SourceView, StackView, WaitView, rfc3339
@@ -26,18 +25,14 @@ from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionK
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.holds import hold_of
-from stackd.engine.state.model import ENTRY_LABEL, Service, Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
-from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
-from stackd.engine.state.values import SYSTEM, NodeState, TrialState, WaitReason
+from stackd.engine.state.values import SYSTEM, TrialState, WaitReason
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
-    node_argument,
-)
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
@@ -50,7 +45,6 @@ from stackd.manager.views.hints import (
     REPAIR_CREDENTIALS,
     advice_on,
     advice_on_entry_port,
-    advice_on_node,
     format_advice,
     retry_command,
     retry_step,
@@ -60,7 +54,6 @@ from stackd.manager.views.hints import (
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
-from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
 from stackd.manager.views.ports import with_port_switch
 from stackd.manager.views.replica_counts import describe_task_counts
@@ -96,12 +89,6 @@ _NEXT_FOR_NO_NODE = {
 
 _EXPECTED = ("suspended", "held", "window", "promotion", "image")
 """Kinds of warnings about a git source that only reflect an operator's decision."""
-
-_NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
-_NEXT_FOR_DOWN = "restart the node or its stackd; if it is gone for good, run `stackd node rm {}`"
-_NEXT_FOR_DOWN_MANAGER = (
-    "restart the node or its stackd; if it is gone for good, run `stackd node demote {0}`, then `stackd node rm {0}`"
-)
 
 _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
 """Alternative fix for an unschedulable task, by reason code. For other codes the alternative is to add a node."""
@@ -326,6 +313,10 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case ConditionKind.PAUSED:
             hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
             return with_port_switch(view, service, f"{hint}; {again}")
+        case ConditionKind.UNREACHABLE:
+            return (
+                "open the blocked path as `stackd status` explains, or place the service on a node that an entry node reaches"
+            )
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
@@ -426,35 +417,7 @@ def _last_failed(view: View, service: Service) -> Task | None:
     return witness.task if witness is not None else None
 
 
-# Nodes, sources and stacks.
-
-
-def node_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for each node that reports a fault or warning, or is unreachable."""
-    for status in view.node_statuses.values():
-        if not status.message:
-            continue
-        name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
-        ingress_failed = INGRESS_ERROR_PREFIX in status.message
-        if_down = _NEXT_FOR_DOWN_MANAGER if status.manager is not None else _NEXT_FOR_DOWN
-        yield ProblemView(
-            level=KNOW if is_ready and not ingress_failed else ACT,
-            kind="node",
-            subject=name,
-            since=rfc3339(status.at),
-            what=f"node {name}{'' if is_ready else f' is {node_state_word(status)}'}",
-            why=status.message,
-            next=advice_on_node(name, status.message)
-            or (if_down if is_down else _NEXT_FOR_NODE).format(node_argument(view, status.id)),
-            effect=_effect_of_down_node(view, status) if is_down else "",
-        )
-
-
-def _effect_of_down_node(view: View, status: NodeStatus) -> str:
-    node, effect = view.nodes.get(status.id), "its tasks are rescheduled to other nodes where possible"
-    if node is None or ENTRY_LABEL not in dict(node.labels):
-        return effect
-    return f"{effect}; it is an entry node, so requests to its address {status.address} may fail until DNS points elsewhere"
+# Sources and stacks.
 
 
 def _promotion_step(source: SourceView, wait: WaitView) -> str:

@@ -34,6 +34,7 @@ def service_backends(service: NetworkService) -> VipBackends:
     vips: dict[str, tuple[str, ...]] = {}
     serving = [member for member in service.members if member.balanced]
     serving = serving or [member for member in service.members if member.is_standby]
+    serving = [member for member in serving if not member.is_cut_off] or serving
     if service.v4:
         vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
     if service.v6:

@@ -7,10 +7,13 @@ from collections.abc import Sequence
 
 from stackd.base.records import Record
 from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
+from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH
 from stackd.net.desired_state import TunnelHost
 from stackd.net.overlay.wireguard_config import tunnel_address
 
-OVERLAY, ENCRYPTED, MESH = "overlay", "encrypted", "mesh"
+OVERLAY = OVERLAY_PATH
+ENCRYPTED = ENCRYPTED_PATH
+MESH = MESH_PATH
 
 PATH_NAMES = {OVERLAY: "overlay networks", ENCRYPTED: "encrypted networks", MESH: "the routing mesh", TUNNEL_PATH: "the tunnel"}
 

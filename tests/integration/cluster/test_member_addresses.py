@@ -14,10 +14,10 @@ def test_peers_reach_a_replaced_member_at_the_address_that_they_have_cached(tmp_
         stack = web_stack(
             hostname="db{{.Task.Slot}}",
             environment={"VERSION": version},
-            volumes=["data-{{.Task.Slot}}:/data"],
+            volumes=["data:/data"],
             deploy={"replicas": 2},
         )
-        stack["volumes"] = {"data-{{.Task.Slot}}": {}}
+        stack["volumes"] = {"data": {"name": "data-{{.Task.Slot}}"}}
         user.type(f"stackd apply --yes -f {user.write('shop.yaml', stack)}")
 
     with reader_of(tmp_path, 2, docker=docker) as user:

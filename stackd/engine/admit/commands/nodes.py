@@ -50,6 +50,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         trouble=given.trouble.reason if given.trouble is not None and _should_evacuate(draft, before, given) else "",
         next_key=before.next_key if before is not None else "",
         duplicates=before.duplicates if before is not None else (),
+        blocked=before.blocked if before is not None else (),
         is_daemon_stopping=given.is_daemon_stopping,
     )
     applied = _put_status(draft, dirty, before, with_tunnel_address(draft, before, status))

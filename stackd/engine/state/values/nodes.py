@@ -45,6 +45,11 @@ class NodeWarning(Record):
     is_outage: bool = False
 
 
+OVERLAY_PATH = "overlay"
+ENCRYPTED_PATH = "encrypted"
+MESH_PATH = "mesh"
+
+
 class PathReport(Record):
     """The result of a node's connectivity probes for one kind of traffic between nodes, such as "overlay" (`net.probes`).
 

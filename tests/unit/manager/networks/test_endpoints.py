@@ -12,12 +12,13 @@ from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import AttachedContainer, Cluster, Network, Row, Task
 from stackd.engine.state.network_keys import KEY
-from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus
+from stackd.engine.state.status import BlockedSender, Endpoint, NetworkStatus, NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
+from stackd.net.overlay.load_balancer import vip_backends
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
@@ -145,3 +146,21 @@ def test_templated_host_name_of_a_remote_task_is_expanded():
     spec = msgspec.structs.replace(SPEC, container=container)
     harness = EndpointHarness(a_spec_row(spec), msgspec.structs.replace(a_member("t2", THERE), spec=spec_digest(spec), slot=2))
     assert [one.hostname for one in harness.known[FRONT].services[-1].members if one.node_id == THERE] == ["peer2-n2"]
+
+
+def blocking(receiver: str, sender: str, path: str = "overlay") -> NodeStatus:
+    return msgspec.structs.replace(a_node(receiver), blocked=(BlockedSender(path=path, node_id=NodeId(sender)),))
+
+
+@pytest.mark.parametrize(("receiver", "sender"), [(HERE, THERE), (THERE, HERE)])
+def test_virtual_ip_skips_a_task_behind_a_blocked_path_while_it_has_another(receiver: str, sender: str) -> None:
+    harness = EndpointHarness(a_task_status("t2", TaskState.RUNNING))
+
+    def backends(*rows: Row) -> tuple[str, ...]:
+        harness.after(*rows)
+        return vip_backends(harness.known[FRONT])["10.0.0.9"]
+
+    assert backends(blocking(receiver, sender, "encrypted")) == ("10.0.0.1", "10.0.0.2")
+    assert backends(blocking(receiver, sender)) == ("10.0.0.1",)
+    assert backends(a_node(receiver)) == ("10.0.0.1", "10.0.0.2")
+    assert backends(blocking(receiver, sender), a_member("t1", HERE, desired=TaskState.SHUTDOWN)) == ("10.0.0.2",)

@@ -11,7 +11,7 @@ from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.state.model import Cluster, Row
-from stackd.engine.state.status import Endpoint, NodeStatus
+from stackd.engine.state.status import BlockedSender, Endpoint, NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
@@ -102,3 +102,13 @@ def test_mesh_uses_the_services_allocated_port_and_skips_tasks_bound_to_another(
     assert harness.after() == {"30000/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
     moved = msgspec.structs.replace(a_task_status("t2", TaskState.RUNNING), ports=(other,))
     assert harness.after(moved) == {"30000/tcp": {"192.0.2.1": 1}}
+
+
+@pytest.mark.parametrize(("receiver", "sender", "path"), [("n1", "n2", "mesh"), ("n2", "n1", "overlay")])
+def test_port_skips_the_tasks_behind_a_blocked_path_while_it_has_others(receiver: str, sender: str, path: str) -> None:
+    harness = MeshHarness(Port(target=80, published=8080))
+    blocking = a_node(receiver, blocked=(BlockedSender(path=path, node_id=NodeId(sender)),))
+    assert harness.after(blocking) == {"8080/tcp": {"192.0.2.1": 1}}
+    assert harness.after(a_node(receiver)) == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
+    stopped = msgspec.structs.replace(harness.tasks[0], desired=TaskState.SHUTDOWN)
+    assert harness.after(blocking, stopped) == {"8080/tcp": {"192.0.2.2": 1}}

@@ -1,0 +1,25 @@
+"""The warnings of a plan about tasks that will run behind a blocked path between nodes. Read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from stackd.api.views import WarningView
+from stackd.engine.schedule.path_ranks import badly_connected_nodes
+from stackd.engine.state.view import View
+from stackd.manager.views.warnings import describe_placement
+
+_HINT = "open the blocked path as `stackd status` explains; until then, some connections to and from these tasks fail"
+
+
+def blocked_placement_warnings(after: View, services: Iterable[str]) -> Iterator[WarningView]:
+    """Yield a warning if any of the named services has tasks on badly connected nodes after a change."""
+    places = {}
+    for service in filter(None, map(after.service_named, services)):
+        if (row := after.specs.get(service.spec)) is None:
+            continue
+        bad = badly_connected_nodes(after, service, row.spec)
+        if nodes := frozenset(node for node in after.ledger.live_tasks_by_node(service.id) if node in bad):
+            places[service.name] = nodes
+    if places:
+        yield WarningView(message=f"tasks will run behind a blocked path: {describe_placement(after, places)}", hint=_HINT)
