@@ -20,7 +20,7 @@ _Blocked = Mapping[NodeId, Set[NodeId]]
 
 
 class _Loss(NamedTuple):
-    """What a task would lose on a node, the worst first."""
+    """The losses of a task on a node, the worst first."""
 
     misses_all_entries: bool
     missed_neighbours: int

@@ -9,7 +9,7 @@ from stackd.engine.schedule.path_ranks import badly_connected_nodes
 from stackd.engine.state.view import View
 from stackd.manager.views.warnings import describe_placement
 
-_HINT = "open the blocked path as `stackd status` explains; until then, some connections to and from these tasks fail"
+_HINT = "open the path between the nodes as `stackd status` explains; until then, some connections of these tasks fail"
 
 
 def blocked_placement_warnings(after: View, services: Iterable[str]) -> Iterator[WarningView]:
@@ -22,4 +22,6 @@ def blocked_placement_warnings(after: View, services: Iterable[str]) -> Iterator
         if nodes := frozenset(node for node in after.ledger.live_tasks_by_node(service.id) if node in bad):
             places[service.name] = nodes
     if places:
-        yield WarningView(message=f"tasks will run behind a blocked path: {describe_placement(after, places)}", hint=_HINT)
+        yield WarningView(
+            message=f"tasks will run where other nodes cannot reach them: {describe_placement(after, places)}", hint=_HINT
+        )

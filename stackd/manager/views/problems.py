@@ -314,9 +314,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
             return with_port_switch(view, service, f"{hint}; {again}")
         case ConditionKind.UNREACHABLE:
-            return (
-                "open the blocked path as `stackd status` explains, or place the service on a node that an entry node reaches"
-            )
+            return "open the path between the nodes as `stackd status` explains, or place the service on another node"
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:

@@ -76,7 +76,7 @@ def test_new_tasks_avoid_an_isolated_node_until_the_others_are_full(has_entry):
     cluster.settle()
     assert cluster.places() == [1, 1, 2, 3, 3]
     (warning,) = blocked_placement_warnings(cluster.view, ["shop_web"])
-    assert warning.message == "tasks will run behind a blocked path: shop_web on host2"
+    assert warning.message == "tasks will run where other nodes cannot reach them: shop_web on host2"
 
 
 def test_routed_tasks_go_to_an_entry_node_that_is_itself_isolated():
