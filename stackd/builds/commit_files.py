@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.builds.folder import CONTEXT, DOCKERFILE, ContextFile
-from stackd.gitops.build_contexts import ignore_patterns, is_ignored
+from stackd.gitops.docker_ignore import ignore_patterns, is_ignored
 from stackd.gitops.git import FILES, MAX_BLOB_BYTES, SUBMODULE
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.placeholders import LFS_POINTER

@@ -26,14 +26,6 @@ TIMEOUT_SECONDS = 60
 MAX_LINE_BYTES = 4096
 """A longer line of a build's output is split."""
 
-_WITHOUT_EFFECT = frozenset({"tags", "cache_to"})
-"""Keys of `build` that don't change the image."""
-
-
-def unsupported_key(build: BuildDocument) -> str:
-    """Return the first key of a `build` section that can't be passed to Docker, or ""."""
-    return min(set(build.other_keys) - _WITHOUT_EFFECT, default="")
-
 
 def build_options(build: BuildDocument, platform: str) -> Iterator[str]:
     """Yield the options of `docker build` for a `build` section, except its paths."""

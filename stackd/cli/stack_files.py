@@ -92,8 +92,7 @@ def load_valid_stacks(selection: StackSelection, environment: Mapping[str, str],
     if findings.errors:
         raise SpecErrors(findings.problems)
     _check_environment_has_stacks(bool(findings.stacks), findings.skipped)
-    kept = (one for one in findings.problems if not (builds and one.code == "spec.key.ignored" and one.key.endswith(".build")))
-    return replace(findings, problems=tuple(kept))
+    return findings
 
 
 def _check_environment_has_stacks(has_stacks: bool, skipped: Mapping[str, str]) -> None:

@@ -99,7 +99,8 @@ def load_candidate(
     """Load a stack, and return it with its warnings. On failure, return None with the errors."""
     try:
         inputs = read_inputs(candidate, selection, environment)
-        loaded = load_stack(inputs.text, replace(inputs.context, builds=builds), inputs.overrides)
+        context = replace(inputs.context, builds=True, source_builds=False) if builds else inputs.context
+        loaded = load_stack(inputs.text, context, inputs.overrides)
     except SpecErrors as error:
         return None, _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:

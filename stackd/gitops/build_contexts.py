@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
 
 from stackd.base.errors import StackdError
+from stackd.gitops.docker_ignore import ignore_patterns, is_ignored
 from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.patterns import matches
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import ChangedCode
 from stackd.spec.document import BuildDocument
@@ -26,6 +25,8 @@ def changed_code(
     changed.difference_update(_definition_files(root, stacks))
     found = []
     for stack in stacks:
+        if stack.source_builds:
+            continue
         folder = posixpath.join(root, posixpath.dirname(stack.file))
         for service, build in stack.builds.items():
             if paths := _inputs_among(changed, tree, folder, build):
@@ -56,20 +57,3 @@ def _inputs_among(paths: Collection[str], tree: GitTree, folder: str, build: Bui
     if dockerfile in paths:
         inputs.add(dockerfile)
     return tuple(sorted(inputs))
-
-
-def ignore_patterns(tree: GitTree, candidates: Sequence[str]) -> list[str]:
-    """Return the patterns in the first of the `candidates` that the commit has."""
-    for path in candidates:
-        with suppress(StackdError):
-            lines = map(str.strip, tree.files("").text(path).decode(errors="replace").splitlines())
-            return [line for line in lines if line and not line.startswith("#")]
-    return []
-
-
-def is_ignored(path: str, patterns: Sequence[str]) -> bool:
-    """Apply the patterns of a `.dockerignore`. Each starts at the context's root, and the last one that matches decides."""
-    for pattern in reversed(patterns):
-        if matches(f"/{posixpath.normpath(pattern.removeprefix('!'))}", path):
-            return not pattern.startswith("!")
-    return False

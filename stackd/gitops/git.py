@@ -64,6 +64,7 @@ _OBJECT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _VERSION = re.compile(r"git version (\d+)\.(\d+)")
 _LEFTOVERS = ("*.lock", "tmp_*")
 
+TREE_OPTIONS = ("-r", "-z", "-l", "--full-tree")
 _FETCH_OPTIONS = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
 _DIFF_OPTIONS = ("-r", "-z", "--name-only", "--no-renames", "--ignore-submodules=none")
 _LOG_OPTIONS = ("--no-show-signature", "--format=%H%x00%an <%ae>%x00%s")
@@ -273,14 +274,7 @@ class GitMirror:
     async def _list_files(self, commit: str, *paths: str) -> dict[str, TreeEntry]:
         """Return the files of a commit that are at or below `paths`, or all files without any."""
         literal = (f":(literal){path}" for path in paths)
-        output = await self._run("ls-tree", "-r", "-z", "-l", "--full-tree", commit, "--", *literal)
-        entries: dict[str, TreeEntry] = {}
-        for record in output.decode(errors="surrogateescape").split("\0"):
-            header, tab, path = record.partition("\t")
-            if tab:
-                mode, _, object_id, size = header.split()
-                entries[path] = TreeEntry(mode, object_id, int(size) if size.isdigit() else sys.maxsize)
-        return entries
+        return parse_tree(await self._run("ls-tree", *TREE_OPTIONS, commit, "--", *literal))
 
     @contextlib.contextmanager
     def blobs(self) -> Iterator[BlobReader]:
@@ -320,6 +314,17 @@ class GitMirror:
         for pattern in _LEFTOVERS:
             for path in self._mirror.rglob(pattern):
                 path.unlink(missing_ok=True)
+
+
+def parse_tree(output: bytes) -> dict[str, TreeEntry]:
+    """Parse the output of `git ls-tree` with TREE_OPTIONS."""
+    entries: dict[str, TreeEntry] = {}
+    for record in output.decode(errors="surrogateescape").split("\0"):
+        header, tab, path = record.partition("\t")
+        if tab:
+            mode, _, object_id, size = header.split()
+            entries[path] = TreeEntry(mode, object_id, int(size) if size.isdigit() else sys.maxsize)
+    return entries
 
 
 def _parse_log(output: bytes) -> list[Commit]:

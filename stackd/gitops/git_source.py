@@ -221,7 +221,7 @@ class GitSource:
                 changes[other] = await self._changed_code(other, entries, snapshot.stacks)
             return changes[other]
 
-        has_builds = any(stack.builds for stack in snapshot.stacks)
+        has_builds = any(stack.builds and not stack.source_builds for stack in snapshot.stacks)
         return replace(snapshot, has_files_of=has_files_of, code_changed_since=code_changed_since if has_builds else None)
 
     async def _changed_code(

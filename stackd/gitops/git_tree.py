@@ -131,6 +131,14 @@ class GitTree:
         """Resolve a path relative to `folder` to a path in the commit. Raises StackdError `spec.file.escapes`."""
         return GitTreeFiles(self.entries, self._blobs, folder).locate(path)
 
+    def content_id(self, entry: TreeEntry) -> str:
+        """Return git's ID of a file's content."""
+        return entry.object_id
+
+    def from_top(self, folder: str) -> str:
+        """Return the path from the top of the repository of a directory below the one that is deployed."""
+        return posixpath.join(self._root, folder)
+
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
         return self._blobs.read_all([entry.object_id for entry in entries])
 

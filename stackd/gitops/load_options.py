@@ -18,8 +18,11 @@ from stackd.spec.load_context import FileText, LoadContext
 
 
 def with_source_rules(context: LoadContext, settings: SourceSettings, file: StackFile, text: bytes) -> LoadContext:
-    """Add the dialect, defaults and syntax of env files that the settings choose for the stack file whose content is `text`."""
-    by_name = (rules.env_file_format or rules.dialect or rules.defaults for rules in settings.stacks.values())
+    """Add what the settings choose for loading the stack file whose content is `text`."""
+    by_name = (
+        rules.env_file_format or rules.dialect or rules.defaults or rules.builds is not None
+        for rules in settings.stacks.values()
+    )
     depends_on_name = not file.is_renamed and any(by_name)
     name = (declared_name(text) if depends_on_name else "") or file.name
     rules = settings.rules_for(name + settings.environment.suffix, file.path)
@@ -29,6 +32,7 @@ def with_source_rules(context: LoadContext, settings: SourceSettings, file: Stac
         dialect=rules.dialect,
         defaults=rules.defaults,
         keeps_failures=settings.keeps_failures,
+        source_builds=rules.builds,
     )
 
 

@@ -27,10 +27,11 @@ from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
+from stackd.gitops.stack_builds import daemon_variable_problems, with_recipes
 from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
-from stackd.spec.load import LoadedStack, load_stack
+from stackd.spec.load import LoadedStack, load_document, load_stack, source_builds_in
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.variables import SHADOWED, UNAVAILABLE
@@ -82,6 +83,7 @@ class StackReader:
                 del parsed[file]
         for file in parsed if excluded else ():
             skipped.pop(file.path, None)  # a stack of another environment may begin with the same file
+        parsed = {file: _with_recipes(each, tree, settings) for file, each in parsed.items()}
         stacks = tuple(each.stack for each in parsed.values() if each.stack is not None)
         duplicates = _duplicate_names(stacks)
         problems = (
@@ -197,7 +199,12 @@ class StackReader:
                 is_source=True,
             )
             context = with_source_rules(context, self._settings.value, file, text)
-            stack = load_stack(text, context, override_texts(file, recorder.text))
+            overrides = override_texts(file, recorder.text)
+            stack = load_stack(text, context, overrides)
+            if stack.source_builds and environment.used:
+                own = source_builds_in(load_document(text, replace(context, environment={}), overrides))
+                if exposed := list(daemon_variable_problems(stack, own)):
+                    raise SpecErrors(exposed)
         except SpecErrors as exc:
             problems = exc.problems if file.is_declared else filter_load_problems(file.path, exc.problems)
             problems = tuple(map(Mask.of_variables(environment.used.items()).problem, problems))
@@ -293,6 +300,16 @@ class _Parsed:
             and all(packed and packer and packer.is_current(path, packed) for path, packed in self.packed.items())
             and all(packer and _has_kind(packer, path, kind) for path, kind in self.kinds.items())
         )
+
+
+def _with_recipes(parsed: _Parsed, tree: SourceTree, settings: SourceSettings) -> _Parsed:
+    """Add a stack's builds. They aren't cached with it, because they depend on all files of their contexts."""
+    if parsed.stack is None or not parsed.stack.source_builds:
+        return parsed
+    try:
+        return replace(parsed, stack=with_recipes(parsed.stack, tree, settings.environment.suffix))
+    except SpecErrors as error:
+        return replace(parsed, problems=(*parsed.problems, *error.problems))
 
 
 def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:

@@ -21,18 +21,14 @@ from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.commands.sources import DEFERRAL_CODES, UNAPPROVED, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
 from stackd.engine.admit.precondition import Precondition, StalePlan
+from stackd.engine.state.builds import Build
 from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait, WaitReason
 from stackd.gitops.broken_stacks import skipped_error, without_stacks
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+from stackd.gitops.status_text import format_error, skipped_files, warnings_of
 from stackd.gitops.sync import SyncDecision, decide, hidden_stacks, move_warning
 
 _log = logging.getLogger(__name__)
-
-MAX_WARNINGS = 10
-"""Maximum number of warnings stored in a GitOps source's sync status."""
-
-MAX_SKIPPED = 100
-"""Maximum number of skipped files stored in a GitOps source's sync status. Stacks with errors come first."""
 
 MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum time to sleep when the next poll of a repository is timed for the start of a deploy window (a period in which deploys
@@ -106,6 +102,10 @@ class Deployer(Protocol):
         """Return the other source to which the commit gives a stack, for those of the `missing` ones that have one."""
         ...
 
+    async def with_images(self, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
+        """Record the builds that a commit needs, and return it with the images that exist. Raises StackdError."""
+        ...
+
     async def deploy(
         self,
         source: str,
@@ -154,6 +154,7 @@ async def select_stacks(
     """Decide what to deploy and remove for `snapshot`, and return it without the stacks to skip. Both deployments and `stackd
     plan` use this. If the commit is deployed already, `settled` has the stacks that were skipped then. Raises SpecErrors.
     """
+    snapshot = await deployer.with_images(source, snapshot)
     owned = deployer.owned_stacks(source)
     missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
     if missing and (moved := await deployer.moved_stacks(source, snapshot, missing)):
@@ -198,6 +199,8 @@ class SourceRunner:
         self._commit = ""
         self._deployed = ""
         self._gate_state: object = None
+        self._builds: tuple[Build, ...] = ()
+        self._woken = asyncio.Event()
         self._held: tuple[str, ...] = ()
         self._waits: tuple[Wait, ...] = ()
         self._notification_targets: NotificationSettings | None = None
@@ -235,11 +238,21 @@ class SourceRunner:
         opens = self._next_opening()
         is_upcoming = opens is not None and opens > self.polled_at  # otherwise retry at the usual interval, whatever failed
         seconds = max(MIN_POLL_DELAY_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_upcoming else None
+        changed = asyncio.ensure_future(self._provider.changed())
+        woken = asyncio.ensure_future(self._woken.wait())
         try:
-            async with asyncio.timeout(IMAGE_POLL_SECONDS if self._awaits_image() else seconds):
-                await self._provider.changed()
-        except TimeoutError:
-            pass
+            timeout = IMAGE_POLL_SECONDS if self._awaits_image() else seconds
+            done, _ = await asyncio.wait((changed, woken), timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+        finally:
+            changed.cancel()
+            woken.cancel()
+            await asyncio.gather(changed, woken, return_exceptions=True)
+
+    def wake(self) -> None:
+        """Poll again at once, because a build has ended or was asked for."""
+        self._woken.set()
 
     def _awaits_image(self) -> bool:
         return any(wait.reason is WaitReason.IMAGE for wait in self._waits)
@@ -295,6 +308,7 @@ class SourceRunner:
         precondition: Precondition | None = None,
     ) -> StackdError | None:
         async with self._poll_lock:
+            self._woken.clear()
             decision, error, snapshot = SyncDecision(deploy=False), None, None
             try:
                 snapshot = await self._provider.snapshot()
@@ -304,10 +318,10 @@ class SourceRunner:
                     return StalePlan()
                 is_known, self._seen = snapshot.label == self._seen, snapshot.label
                 self.snapshot = snapshot
-                self._warnings = _warnings_of(snapshot)
+                self._warnings = warnings_of(snapshot)
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
-                self._skipped = _skipped_files(snapshot)
-                if self._awaits_image() and is_known and not (approve_prune or adopt or abandoned):
+                self._skipped = skipped_files(snapshot)
+                if any(wait.image for wait in self._waits) and is_known and not (approve_prune or adopt or abandoned):
                     approve_prune, adopt, takes_volumes, abandoned = self._granted
                 self._granted = approve_prune, adopt, takes_volumes, abandoned
                 if self._mounted is not None:
@@ -321,7 +335,7 @@ class SourceRunner:
                     precondition=precondition,
                 )
                 if self._mounted is not None and (stale := await self._mounted.refresh(snapshot, self._clock.now())):
-                    self._warnings = _warnings_of(replace(snapshot, warnings=(*stale, *snapshot.warnings)))
+                    self._warnings = warnings_of(replace(snapshot, warnings=(*stale, *snapshot.warnings)))
                 error = skipped_error(self._broken) if self._broken else None
             except StalePlan as stale:  # not a fault of the commit, so it isn't reported
                 self._granted = (False, False, False, ())
@@ -351,7 +365,7 @@ class SourceRunner:
         is_refused = isinstance(error, SpecErrors | Refused) and error.code not in _NON_COMMIT_ERRORS
         if not is_refused and snapshot.label != self._waiting:
             return self._skipped_commits
-        why = _format_error(error, "") if error is not None and is_refused else ""
+        why = format_error(error, "") if error is not None and is_refused else ""
         return (
             *self._skipped_commits,
             SkippedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
@@ -383,9 +397,12 @@ class SourceRunner:
         decision, snapshot = await select_stacks(
             self.name, snapshot, self._deployer, approve_prune=approve_prune, adopt=adopt, settled=settled
         )
+        if snapshot.builds != self._builds:
+            self._builds = snapshot.builds
+            self._deployed = ""
         if {one.name for one in self._broken} - {one.name for one in snapshot.broken}:
             self._deployed = ""  # a stack can be deployed now, for example because its external network was created
-        self._broken, self._skipped, self._warnings = snapshot.broken, _skipped_files(snapshot), _warnings_of(snapshot)
+        self._broken, self._skipped, self._warnings = snapshot.broken, skipped_files(snapshot), warnings_of(snapshot)
         now, opens = self._clock.now(), self._next_opening()
         if opens is not None and opens <= now:
             self._waits, self._deployed = (), ""
@@ -428,7 +445,7 @@ class SourceRunner:
             name=self.name,
             seen=self._seen,
             revision=self._revision,
-            error=_format_error(error, self._commit) if error else "",
+            error=format_error(error, self._commit) if error else "",
             error_code=error.code if error else "",
             held_prune=decision.held,
             warnings=self._warnings,
@@ -490,6 +507,11 @@ class SourceRunners:
         self._runners.pop(name, None)
         await self._cancel(name)
 
+    def wake(self, name: str) -> None:
+        """Have a source poll again at once, if this manager polls it."""
+        if (runner := self._runners.get(name)) is not None:
+            runner.wake()
+
     def last_snapshot(self, name: str) -> SourceSnapshot | None:
         """Return what a source's last successful poll has read, if this manager has polled it."""
         runner = self._runners.get(name)
@@ -549,19 +571,6 @@ class SourceRunners:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _warnings_of(snapshot: SourceSnapshot) -> tuple[str, ...]:
-    return tuple(map(_format_warning, snapshot.warnings[:MAX_WARNINGS]))
-
-
-def _skipped_files(snapshot: SourceSnapshot) -> tuple[SkippedFile, ...]:
-    broken = (
-        SkippedFile(path=one.file, reason=_format_warning(one.problem), stack=one.name, digest=one.digest)
-        for one in snapshot.broken
-    )
-    others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
-    return (*broken, *others)[:MAX_SKIPPED]
-
-
 def violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
     """Convert the cluster's refusal of a host resource or privilege, such as a bind mount, to an error that points to the line
     of the stack file that asks for it.
@@ -569,16 +578,3 @@ def violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem
     source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
     position = source_maps[violation.stack].position(violation.key) if violation.stack in source_maps else None
     return Problem(violation.code, violation.message, position, violation.hint)
-
-
-def _format_warning(problem: Problem) -> str:
-    position = problem.position if problem.position is not None and problem.position.file not in problem.message else None
-    where = f"{position}: " if position else ""
-    return f"{where}{problem.message}{f' ({problem.hint})' if problem.hint else ''}"
-
-
-def _format_error(error: StackdError, commit: str) -> str:
-    where = f"{error.position}: " if error.position else ""
-    hint = f" ({error.hint})" if error.hint else ""
-    text = f"{where}{error.message}{hint}"
-    return f"{text} (commit {commit})" if isinstance(error, SpecErrors) and commit and commit not in text else text

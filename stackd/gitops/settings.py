@@ -51,6 +51,8 @@ class DeployRules:
     only: tuple[str, ...] | None = None
     files: tuple[str, ...] | None = None
     defaults: str | None = None
+    builds: bool | None = field(default=None, repr=False)
+    """Left out of the text that stored digests of commits hash. It matters only through the stacks, which they hash too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +66,10 @@ class StackRules:
     env_file_format: str = DOCKER_FORMAT
     dialect: str = ""
     defaults: str = ""
+    builds: bool = False
+
+
+_STACK_RULES = tuple(rule.name for rule in fields(StackRules))
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +160,7 @@ class SourceSettings:
         return StackRules(
             *(
                 next((value for rules in configured if (value := getattr(rules, name)) is not None), getattr(default, name))
-                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format", "dialect", "defaults")
+                for name in _STACK_RULES
             )
         )
 
@@ -260,6 +266,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         env_file_format=configured.get("env_file"),
         dialect=configured.get("dialect"),
         defaults=str(configured["defaults"]) if "defaults" in configured else None,
+        builds=configured.get("build"),
         only=tuple(configured["only"]) if "only" in configured else None,
         files=tuple(map(posixpath.normpath, configured["files"])) if "files" in configured else None,
     )

@@ -13,6 +13,7 @@ from typing import NamedTuple, Protocol
 
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
+from stackd.engine.state.builds import Build
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
@@ -74,6 +75,7 @@ class SourceSnapshot:
     - `stacks_at`: returns the same for an earlier commit, or None if that is no longer stored.
     - `names_at`: returns the names of the stacks that a commit has for another directory and environment. Blocks.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
+    - `builds`: the builds that the stacks need, once `stacks` has their images. `unbuilt` then has those stacks as read.
     """
 
     label: str
@@ -105,6 +107,8 @@ class SourceSnapshot:
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
     code_changed_since: Callable[[str], Awaitable[Sequence[ChangedCode]]] | None = field(default=None, compare=False)
+    builds: tuple[Build, ...] = ()
+    unbuilt: Mapping[str, LoadedStack] = field(default_factory=dict, compare=False)
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:

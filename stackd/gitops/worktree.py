@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import posixpath
 import stat
@@ -21,7 +22,14 @@ def worktree(top: Path, store: MountStore, paths: Iterable[str] | None = None, r
     previewed. `paths` limits it to these files, and `root` is the directory to deploy from.
     """
     entries = {path: entry for path in (_walk(top) if paths is None else paths) if (entry := _entry(top, path)) is not None}
-    return GitTree(entries, _Files(top), root, MountPacker(store))
+    return _Worktree(entries, _Files(top), root, MountPacker(store))
+
+
+class _Worktree(GitTree):
+    def content_id(self, entry: TreeEntry) -> str:
+        """Return the ID that git would give a file's content."""
+        (data,) = self.contents((entry,))
+        return hashlib.sha1(b"blob %d\0" % len(data) + data, usedforsecurity=False).hexdigest()
 
 
 def _walk(top: Path) -> Iterator[str]:

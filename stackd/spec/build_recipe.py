@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 
+from msgspec.structs import replace
+
 from stackd.base.records import Pairs, Record
 from stackd.spec.document import BuildDocument
+from stackd.spec.stack import CONTAINER, ServiceSpec
 
 BUILT_IMAGES = "stackd.internal/"
 """The start of each built image's name. No public registry has it, and no user can push to it."""
@@ -67,6 +70,13 @@ def unbuilt_inputs(image: str) -> str:
     if not is_built_name(image):
         return ""
     return image.partition(f":{_UNBUILT}")[2]
+
+
+def with_built_image(service: ServiceSpec, image: str, platform: str = "") -> ServiceSpec:
+    """Return a service that runs a built image, which is never pulled. A `platform` keeps it off other kinds of nodes."""
+    container = service.task.container
+    container = replace(container, image=image, pull_policy="never", platform=container.platform or platform)
+    return replace(service, task=replace(service.task, container=container, executor=service.task.executor or CONTAINER))
 
 
 def _name_part(stack: str) -> str:

@@ -123,7 +123,7 @@ class CredentialDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """The `build` section. Only `stackd apply --build` uses it. `other_keys` names the keys that are not read."""
+    """The `build` section. `other_keys` names the keys that are not read."""
 
     context: str = ""
     dockerfile: str = ""

@@ -32,6 +32,7 @@ from ruamel.yaml.events import (
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
 from stackd.spec.assemble import assemble
+from stackd.spec.build_recipe import BuildRecipe
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
@@ -42,10 +43,11 @@ from stackd.spec.encrypted import reject_encrypted
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX, is_made_for_variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.read.defaults import includes_defaults, written_defaults
-from stackd.spec.resolve.built_images import builds_in, built_image_name
+from stackd.spec.resolve.built_images import builds_in, built_image_name, with_own_arguments
 from stackd.spec.resolve.stack import resolve, stack_name
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
@@ -92,7 +94,7 @@ class LoadedDocument:
 class LoadedStack:
     """A stack that loaded without errors. `sources` gives the file position of each key. `side_files` lists the paths of all
     referenced files, such as env files, relative to the stack file, so that they can be watched for changes. `builds` has the
-    `build` sections by service name, if the caller is going to build them. `variables` are the names and values that were
+    `build` sections by service name. `variables` are the names and values that were
     interpolated, from the caller's environment or from `.env` files.
     """
 
@@ -110,6 +112,10 @@ class LoadedStack:
     env_files: frozenset[str] = frozenset()
     """Those of `side_files` that were looked up for their variables."""
     keeps_failures: bool = False
+    source_builds: bool = False
+    """Its source's settings ask for its `builds`."""
+    recipes: Mapping[str, BuildRecipe] = field(default_factory=dict)
+    """The builds of a commit by the hash of their inputs, which their services' images then name (`gitops.stack_builds`)."""
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -127,15 +133,18 @@ class LoadedStack:
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
     loaded = load_document(text, around, overrides)
-    builds = builds_in(loaded.document)
+    builds = source_builds_in(loaded) if around.source_builds else builds_in(loaded.document)
     document = _with_built_images(loaded, builds) if around.builds else loaded.document
     resolved = resolve(document, loaded.around, loaded.sources, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
     side_files = tuple(sorted(loaded.side_files | resolved.side_files))
+    warnings = loaded.problems.warnings()
+    if around.builds or around.source_builds:
+        warnings = tuple(warning for warning in warnings if not _says_build_is_ignored(warning))
     return LoadedStack(
         resolved.spec,
         loaded.sources,
-        loaded.problems.warnings(),
+        warnings,
         around.file,
         side_files,
         builds,
@@ -145,7 +154,21 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         around.defaults,
         frozenset(loaded.environment.files.paths),
         around.keeps_failures,
+        around.source_builds and bool(builds),
     )
+
+
+def source_builds_in(loaded: LoadedDocument) -> dict[str, BuildDocument]:
+    """Return the `build` sections as a source builds them, with a value for each argument."""
+    problems = PathProblems(loaded.problems, loaded.sources)
+    return {
+        name: with_own_arguments(build, f"services.{name}.build", loaded.environment, problems)
+        for name, build in builds_in(loaded.document).items()
+    }
+
+
+def _says_build_is_ignored(warning: Problem) -> bool:
+    return warning.code == "spec.key.ignored" and warning.key.endswith(".build")
 
 
 def _with_built_images(loaded: LoadedDocument, builds: Mapping[str, BuildDocument]) -> StackDocument:

@@ -91,6 +91,8 @@ class LoadContext:
     """`environment` is that of a daemon, which all its sources share, and not the caller's shell."""
     keeps_failures: bool = False
     """The source's settings say `on_failure: keep`, which the `defaults` line must not overrule."""
+    source_builds: bool = False
+    """The source's settings say `build: true`."""
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""

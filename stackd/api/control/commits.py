@@ -67,6 +67,8 @@ class CommitResultView(View, frozen=True, kw_only=True):
     failed_source: str = ""
     failed_seconds_ago: float = 0.0
     remains: tuple[RemainsView, ...] = ()
+    failed_build: str = ""
+    """The services whose build has failed. `evidence` then has the end of its output, and their stack is unchanged."""
 
 
 class Retried(Message, frozen=True, kw_only=True):

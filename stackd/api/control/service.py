@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.api.control.actions import ACTION_METHODS
 from stackd.api.control.backups import BACKUP_METHODS
+from stackd.api.control.builds import BUILD_METHODS
 from stackd.api.control.cluster_file import CLUSTER_FILE_METHODS
 from stackd.api.control.commits import COMMIT_METHODS
 from stackd.api.control.dashboard import DASHBOARD_METHODS
@@ -568,6 +569,7 @@ METHODS = (
     *CLUSTER_FILE_METHODS,
     *ENVIRONMENT_KEY_METHODS,
     *COMMIT_METHODS,
+    *BUILD_METHODS,
     *REGISTRY_METHODS,
     *INGRESS_METHODS,
     *PUSHED_IMAGE_METHODS,

@@ -33,6 +33,9 @@ class WaitView(View, frozen=True, kw_only=True):
 
     With `promote: stack`, `reason` may also be promotion. `message` then explains `trial`, which is hotfix | failed |
     incomplete | unhealthy | rolling | healthy (it passes at `until`) | linked (to a stack that waits for something else).
+
+    With `build: true`, `reason` may be build. `message` then names the services, `build` identifies their build, and
+    `build_state` is wanted | failed | built.
     """
 
     stack: str
@@ -42,6 +45,8 @@ class WaitView(View, frozen=True, kw_only=True):
     image: str = ""
     trial: str = ""
     message: str = ""
+    build: str = ""
+    build_state: str = ""
 
 
 class SkippedFileView(View, frozen=True, kw_only=True):

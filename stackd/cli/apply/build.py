@@ -13,12 +13,13 @@ import msgspec
 from stackd.api.control.images import PUSH_IMAGES, PUSHED_IMAGES, PushImagesRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.builds.docker import DockerBuild, build_options, tag_by_content, unsupported_key
+from stackd.builds.docker import DockerBuild, build_options, tag_by_content
 from stackd.cli.apply.interfaces import Cluster, User
 from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.stack_loading import StackFile
 from stackd.images.reference import normalize_image_name
+from stackd.spec.build_recipe import unsupported_keys
 from stackd.spec.document import BuildDocument
 from stackd.spec.stack import CONTAINER, ServiceSpec
 
@@ -31,11 +32,11 @@ def build_images(
     """Build the image of each service with a `build` section. Return the stacks with the new image names, and those names."""
     for file in files:
         for name, build in file.loaded.builds.items():
-            if unsupported := unsupported_key(build):
+            if unsupported := unsupported_keys(build):
                 raise StackdError(
                     "cli.build.unsupported",
-                    f"cannot build {file.spec.name}_{name}: build.{unsupported} is not supported",
-                    position=file.position(f"services.{name}.build.{unsupported}"),
+                    f"cannot build {file.spec.name}_{name}: build.{unsupported[0]} is not supported",
+                    position=file.position(f"services.{name}.build.{unsupported[0]}"),
                     hint="run `docker compose build` and `stackd image push`, and apply without --build",
                 )
     built = []

@@ -16,7 +16,7 @@ from stackd.cli.render.humanize import ago, parse_instant
 _REVISION = 12
 
 _WAITING_STATES = {"awaiting-approval": APPROVAL, "held-back": LOSS_APPROVAL, "held": NEW_COMMIT}
-_WAIT_REASONS = {"window": "a window", "image": "an image", "promotion": "promotion"}
+_WAIT_REASONS = {"window": "a window", "image": "an image", "build": "a build", "promotion": "promotion"}
 
 
 def source_table(sources: Sequence[SourceView], now: Instant, *, wide: bool) -> str:
@@ -107,6 +107,9 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
             yield f"{what} for `stackd approve {one.name}`{since}"
         elif wait.trial:
             yield f"{what} for its promotion: {wait.message}{since}"
+        elif wait.build:
+            failure = ", which has failed" if wait.build_state == "failed" else ""
+            yield f"{what} for the build of {wait.message}{failure}{since}"
         elif wait.image:
             yield f"{what} for the image {wait.image}{since}"
         else:

@@ -21,6 +21,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.builds import build_failure
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
@@ -61,6 +62,8 @@ class CommitWait:
             yield report
             if self.result.state not in _UNFINISHED:
                 break
+        if self.result.failed_build:
+            raise build_failure(self._request.source, self.result)
         if self.result.state is CommitState.FAILED:
             poll_until(self._is_reverted, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
         if self.result.state is CommitState.CONVERGED:

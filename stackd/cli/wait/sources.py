@@ -9,11 +9,12 @@ from functools import partial
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import ServiceView, SourceView, StatusView
+from stackd.api.views import ServiceView, SourceView, StatusView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.wait.builds import build_failure, build_reports, builds_underway
 from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
@@ -48,7 +49,10 @@ def _reports(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> Generator[Report]:
     status = daemon.call(STATUS, Empty())
-    if awaiting := [one.name for one in selected_sources(status, source) if any(wait.image for wait in one.waits)]:
+    if building := [chosen.name for chosen in selected_sources(status, source) if builds_underway(chosen)]:
+        yield from build_reports(daemon, building, timeout)
+        status = daemon.call(STATUS, Empty())
+    if awaiting := [chosen.name for chosen in selected_sources(status, source) if _image_waits(chosen)]:
         poll = partial(_poll_images, daemon, invocation, source)
         yield from poll_reports(poll, timeout, "push the image, or correct its tag")
         for name in awaiting:
@@ -83,8 +87,12 @@ def _has_passed_gate(before: Sequence[SourceView], status: StatusView) -> bool:
     return not waiting.isdisjoint(deployed)
 
 
+def _image_waits(source: SourceView) -> list[WaitView]:
+    return [wait for wait in source.waits if wait.reason == "image"]
+
+
 def _poll_images(daemon: Daemon, invocation: Invocation, source: str) -> PollResult:
-    waits = [wait for one in selected_sources(daemon.call(STATUS, Empty()), source) for wait in one.waits if wait.image]
+    waits = [wait for one in selected_sources(daemon.call(STATUS, Empty()), source) for wait in _image_waits(one)]
     is_open = any(one.until and datetime.fromisoformat(one.until).timestamp() * SECOND > invocation.now() for one in waits)
     return PollResult({one.image: f"{one.stack} is waiting for the image {one.image}" for one in waits}, done=not is_open)
 
@@ -151,6 +159,8 @@ def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
         return
     if any(wait.trial and wait.stack in (result.stacks or (wait.stack,)) for wait in source.waits):
         return  # the command reports that the stack waits for its promotion
+    if result.failed_build:
+        raise build_failure(source.name, result)
     commit = result.commit[:_COMMIT]
     hint = f"run `stackd history {result.failed_stack or commit}` for details"
     error = result_error(ending, f"source {source.name}: {commit}: {result.message}", hint)

@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from stackd import __version__
@@ -19,6 +20,7 @@ from stackd.daemon.roles.sources import SourceController
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.images.built import record_image
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.manager import Manager
 from stackd.security.keyring import NodeKeys
@@ -102,6 +104,7 @@ class ControlFactory:
             planner=manager.planner,
             usage=manager.usage,
             last_snapshot=following.last_snapshot,
+            record_image=partial(record_image, manager.writer, contents),
         )
 
     @property

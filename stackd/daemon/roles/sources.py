@@ -20,10 +20,12 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.admit.precondition import Precondition
+from stackd.engine.state.builds import Build
 from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.store import Changes
 from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.git_source import GitLocation, GitSource
@@ -133,6 +135,12 @@ class SourceController:
 
     def attach(self, writer: Writer, contents: ContentReplicator | None = None, tags: TagResolver | None = None) -> None:
         self._writer, self._contents, self._tags = writer, contents, tags
+        writer.listen(self._notice_builds)
+
+    def _notice_builds(self, changes: Changes) -> None:
+        for row in changes.puts:
+            if isinstance(row, Build) and row.is_current and row.images:
+                self._sources.wake(row.source)
 
     async def run(self) -> None:
         """Keep a poller running for each git or directory source in the cluster state, until cancelled or stopped."""

@@ -54,6 +54,12 @@ def promotable_commits(view: View, source: Source, now: Instant) -> dict[str, Re
     return _evaluate(view, source, now)[1] if source.after else {}
 
 
+def has_passed(view: View, source: Source, revision: Revision, now: Instant) -> bool:
+    """Return True if a revision of the upstream has been healthy for as long as `source` requires."""
+    _, trials = _replay(revisions_of(view, source.after), now)
+    return any(trial.revision.id == revision.id and _has_passed(source, trial) for trial in trials)
+
+
 def _evaluate(view: View, source: Source, now: Instant) -> tuple[Promotion, dict[str, Revision]]:
     if (offer := stack_offer(view, source)) is not None:
         return Promotion(offer.label, offer, None), {}

@@ -42,6 +42,7 @@ from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.rehearsal.handlers import RehearsalHandlers
+from stackd.manager.sources.build_handlers import BuildHandlers, RecordImage, refuse_image
 from stackd.manager.sources.commit_results import CommitHandlers, LastSnapshot
 from stackd.manager.sources.deployer import Replicate, SourceDeployer
 from stackd.manager.sources.drift_handlers import DriftHandlers
@@ -82,6 +83,7 @@ class Control(DaemonHandlers):
         planner: SourcePlanner | None = None,
         usage: UsageMonitor | None = None,
         last_snapshot: LastSnapshot = lambda _source: None,
+        record_image: RecordImage = refuse_image,
     ) -> None:
         """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
         shuts the daemon down.
@@ -123,6 +125,7 @@ class Control(DaemonHandlers):
             DriftHandlers(writer, sealer, planner, off_loop),
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
             CommitHandlers(writer, planner, last_snapshot),
+            BuildHandlers(writer, record_image, last_snapshot),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),

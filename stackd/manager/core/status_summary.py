@@ -39,9 +39,13 @@ def worst_health(healths: list[str]) -> str:
 
 def _affects_health(problem: ProblemView) -> bool:
     """Return True if a problem degrades the cluster. Those of git sources don't: they show in the sync status. Nor does a
-    canary that waits for a decision.
+    canary that waits for a decision, or a build.
     """
-    return problem.level == ACT and problem.kind != "canary" and (not problem.source or bool(problem.stack))
+    return (
+        problem.level == ACT
+        and problem.kind not in ("canary", "build", "build-failed")
+        and (not problem.source or bool(problem.stack))
+    )
 
 
 def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:

@@ -32,6 +32,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_never_pulled
 from stackd.manager.dispatcher.local_images import LocalCopies
 from stackd.manager.views.image_lookups import submitted_specs
+from stackd.spec.build_recipe import is_built_name
 from stackd.spec.digest import spec_digest
 from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of, with_pin
 from stackd.spec.stack import CONTAINER, TaskSpec
@@ -360,6 +361,8 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
     """Return True if nodes would find the image by a mutable tag."""
     image, cluster = spec.container.image, view.cluster
     if cluster is None or cluster.feature_level < LEVEL or "@" in image or image.startswith("sha256:"):
+        return False
+    if is_built_name(image):
         return False
     if spec.container.pull_policy not in ("", "missing", "never"):  # other pull policies control updates themselves
         return False

@@ -23,6 +23,7 @@ from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
+from stackd.engine.state.builds import Build
 from stackd.engine.state.model import Cluster, Revision, Service, Source
 from stackd.engine.state.outcomes import ServiceOutcome
 from stackd.engine.state.ownership import is_cluster_credential, is_foreign_secret
@@ -68,7 +69,19 @@ MAX_BUSY_SHARE = 0.025
 NOTIFY_INTERVAL_SECONDS = 60.0
 """Interval between notification checks while the state is unchanged, for retries and for problems that arise with time."""
 
-NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, ServiceOutcome, Rollout, TaskStatus, NodeStatus, Volume, Cluster)
+NOTIFY_WATCHES = (
+    Source,
+    SourceStatus,
+    Build,
+    Revision,
+    Service,
+    ServiceOutcome,
+    Rollout,
+    TaskStatus,
+    NodeStatus,
+    Volume,
+    Cluster,
+)
 """Record types whose changes can trigger a notification."""
 
 _FORGE = ""

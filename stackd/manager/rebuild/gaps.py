@@ -9,7 +9,9 @@ from collections.abc import Iterator
 from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
 from stackd.base.errors import Refused
 from stackd.engine.state.declared_entries import declaration, managing_source
-from stackd.engine.state.model import Source
+from stackd.engine.state.model import Service, Source
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.source_builds import builds_of
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.gitops.cluster_file import own_entry
@@ -22,6 +24,7 @@ from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
 from stackd.security.sops.cluster_secrets import open_cluster_file
+from stackd.spec.build_recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
 from stackd.spec.shorthand import image_with_tag
@@ -123,7 +126,10 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
             yield _gap(GapKind.SERVICE, service.name, why, "describe it in a stack file, and commit that")
         if (row := live.specs.get(service.spec)) is None:
             continue
-        if image_with_tag(image := row.spec.container.image) in pushed:
+        image = row.spec.container.image
+        if is_built_name(image):
+            yield from _build_gaps(live, service, image)
+        elif image_with_tag(image) in pushed:
             yield _gap(GapKind.IMAGE, image, "it was pushed to the cluster", "push it to a registry, and use that name")
         for mount in row.spec.container.mounts:
             is_written = mount.type is MountType.BIND and not (mount.read_only or mount.content)
@@ -131,6 +137,21 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
             if is_written and not is_recorded and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
                 why = f"{service.name} can write to this path of its host, which stackd doesn't back up"
                 yield _gap(GapKind.DATA, mount.source, why, "use a volume with `x-stackd.backup`, or mount it read-only")
+
+
+def _build_gaps(live: View, service: Service, image: str) -> Iterator[GapView]:
+    """Yield a gap for a built image unless its source has a builder, which would build it again."""
+    source = live.sources.get(source_of(live, service.stack))
+    if source is None:
+        return  # the stack is a gap already
+    builds = builds_of(live, source.name)
+    if any(build.is_promoted and build.stack == service.stack and build.is_current for build in builds):
+        return  # it is a gap of the source that has built it
+    if not source.builder:
+        why = "it was built outside the cluster, so its stack would wait for `stackd sync --build`"
+        yield _gap(
+            GapKind.IMAGE, image, why, f"run `stackd source update {source.name} --builder NODE`, and export the cluster"
+        )
 
 
 def _notes(live: View) -> Iterator[str]:

@@ -14,12 +14,14 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import WarningView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.waiting import RESUMPTION
-from stackd.engine.admit.inputs import FreeStacks, SuspendSource
+from stackd.engine.admit.inputs import FreeStacks, RequestBuilds, SuspendSource
+from stackd.engine.state.builds import BuildState
 from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.holds import holds_of, pauses_as_a_whole
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.source_builds import awaited_builds
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
@@ -128,8 +130,11 @@ class CommitHandlers:
         if freed:
             await self._writer.execute(FreeStacks(source=source.name, stacks=freed, principal=caller.principal))
         await retry_stacks(self._writer, failing, caller.principal, even_if_started=True)
+        unbuilt = sorted(stacks & {build.stack for build in awaited_builds(view, source) if build.state is BuildState.FAILED})
+        if unbuilt:
+            await self._writer.execute(RequestBuilds(source=source.name, stacks=tuple(unbuilt), principal=caller.principal))
         later_commit = seen if freed and seen != commit else ""
-        return Retried(stacks=tuple(sorted({*freed, *failing})), later_commit=later_commit)
+        return Retried(stacks=tuple(sorted({*freed, *failing, *unbuilt})), later_commit=later_commit)
 
     async def _resume(self, source: Source, request: CommitResultRequest, caller: Caller) -> Retried:
         """Retry a commit whose rollback can't be divided by stack."""

@@ -13,14 +13,16 @@ from msgspec.structs import replace
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.base.waiting import LOSS_APPROVAL
+from stackd.engine.admit.commands.builds import builds_after
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply, ReportSource, StageContent, Violation
+from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply, ReportBuilds, ReportSource, StageContent, Violation
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.holds import hold_of, is_rejected, without_hold_of
 from stackd.engine.state.manifest import StackManifest, manifest_of
-from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
+from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.values import BUILDS_LEVEL, Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
@@ -40,6 +42,7 @@ from stackd.manager.deploy.orphaned_volumes import (
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
+from stackd.manager.sources.builds import build_waits, needed_builds, with_built_images, without_built_stacks
 from stackd.manager.sources.cluster_file.ancestry import is_unapproved_rewrite
 from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
 from stackd.manager.sources.cluster_file.losses import commit_losses
@@ -137,6 +140,23 @@ class SourceDeployer:
     async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: Set[str]) -> Mapping[str, str]:
         return await moved_stacks(self._writer.view, source, snapshot, missing, self._off_loop)
 
+    async def with_images(self, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
+        """Return a commit with the images of its builds. Only a source's own poll records what it lacks, and no plan."""
+        view = self._writer.view
+        if self._level() < BUILDS_LEVEL:
+            return without_built_stacks(snapshot)
+        if (row := view.sources.get(source)) is None:
+            return snapshot
+        needed = needed_builds(view, row, snapshot, self._writer.deadline_time())
+        known = {build.key: build for build in builds_of(view, source)}
+        if not (needed or known):
+            return snapshot
+        builds = builds_after(view, row, needed)
+        if builds != known and not (self._is_dry_run or snapshot.is_hotfix):
+            await self._writer.execute(ReportBuilds(source=source, builds=needed))
+            builds = {build.key: build for build in builds_of(self._writer.view, source)}
+        return with_built_images(snapshot, builds)
+
     async def deploy(
         self,
         source: str,
@@ -194,10 +214,11 @@ class SourceDeployer:
         def digest_of(name: str) -> str:
             return stack_digest(stacks[name], self._sealer) if name in stacks else "broken" if name in broken else "removed"
 
-        late = image_waits(view, source, changed, changed.manifests, now, by_stack=True)
-        return Gates(
-            view, source, snapshot, now, self._writer.deadline_time(), digest_of, late if snapshot.settings.skips_errors else ()
-        )
+        awaited = list(build_waits(snapshot))
+        if snapshot.settings.skips_errors:
+            awaited += image_waits(view, source, changed, changed.manifests, now, by_stack=True)
+        unbuilt = {name: stack_digest(stack, self._sealer) for name, stack in snapshot.unbuilt.items()}
+        return Gates(view, source, snapshot, now, self._writer.deadline_time(), digest_of, awaited, unbuilt)
 
     async def losses(self, drafted: Deployment) -> list[str]:
         """Return what a commit's constraints and cluster file would take away, also from the stacks of other sources."""

@@ -1,8 +1,8 @@
-"""Decides what the changed stacks of a commit wait for: their promotion, an approval, a window or an image. No I/O."""
+"""Decides what the changed stacks of a commit wait for: their promotion, a build, an approval, a window or an image. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,7 +27,8 @@ class Verdict(NamedTuple):
 
 class Gates:
     """The conditions for deploying the stacks of one commit. `digest_of` hashes a stack's definition in it, and `images` has
-    the waits for missing images that hold only their own stacks. Windows go by `now`, and promotions by `deadline_time`.
+    the waits for missing images and builds that hold only their own stacks. `unbuilt` has the digests that stacks have before
+    their builds. Windows go by `now`, and promotions by `deadline_time`.
     """
 
     def __init__(
@@ -39,6 +40,7 @@ class Gates:
         deadline_time: Instant,
         digest_of: Callable[[str], str],
         images: Iterable[Wait],
+        unbuilt: Mapping[str, str],
     ) -> None:
         self._view = view
         self._source = view.sources.get(source)
@@ -48,6 +50,7 @@ class Gates:
         offer = stack_offer(view, self._source) if self._source is not None and not snapshot.is_hotfix else None
         self._offer = offer if offer is not None and offer.label == snapshot.label else None
         self._digest_of = digest_of
+        self._unbuilt = unbuilt
         self._images: dict[str, list[Wait]] = {}
         for wait in images:
             self._images.setdefault(wait.stack, []).append(wait)
@@ -61,7 +64,13 @@ class Gates:
 
     def waited_stacks(self) -> tuple[str, ...]:
         """Return the stacks that were already waiting with the definitions that this commit has."""
-        return tuple(wait.stack for wait in self._earlier_waits if wait.definition == self._digest_of(wait.stack))
+        return tuple(wait.stack for wait in self._earlier_waits if wait.definition == self._definition(wait))
+
+    def _definition(self, wait: Wait) -> str:
+        """Return the digest of a waiting stack. While it waits for a build, the arrival of an image doesn't change it."""
+        if wait.reason is WaitReason.BUILD:
+            return self._unbuilt.get(wait.stack, "")
+        return self._digest_of(wait.stack)
 
     def is_gated(self, stack: str) -> bool:
         """Return True if a change to a stack may have to wait."""
@@ -82,10 +91,12 @@ class Gates:
         return Verdict(self._identified(waits), tuple(promoted), gate.report)
 
     def _identified(self, waits: Iterable[Wait]) -> tuple[Wait, ...]:
-        return tuple(replace(wait, definition=self._digest_of(wait.stack)) for wait in waits)
+        return tuple(replace(wait, definition=self._definition(wait)) for wait in waits)
 
     def _own_waits(self, stack: str, approval: Approval | None = None) -> list[Wait]:
         """Return a stack's waits at its first closed gate. They carry its approval past the commits for other stacks."""
+        if builds := [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.BUILD]:
+            return builds  # they come first, so that an approval is for their images
         row = self._view.stacks.get(stack)
         rules = self._snapshot.settings.rules_for(stack, self._snapshot.stack_files.get(stack, row.owner.file if row else ""))
         of_commit = self._source.approval if self._source is not None else None

@@ -17,6 +17,7 @@ from stackd.gitops.runner import DeployResult
 from stackd.manager.core.planned_writes import Write, write_as_planned
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.sources.builds import build_waits
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.planner import SourcePlanner
@@ -41,7 +42,12 @@ class HotfixHandlers:
         view, name = self._writer.view, request.source
         precondition = Precondition.of(view, Subject(source=name))
         planned = PlanSourceRequest(source=name, commit=request.commit, stacks=request.stacks, hotfix=request.ref)
-        snapshot = (await self._planner.read(planned)).snapshot
+        snapshot = await self._deployer.with_images(name, (await self._planner.read(planned)).snapshot)
+        for wait in build_waits(snapshot):
+            message = f"cannot deploy the hotfix: it needs {wait.awaited}, and only a source's own commits are built"
+            raise Refused(
+                "source.waits", message, hint="push the fix to the source's branch, build it there, and name that ref"
+            )
         if request.plan:
             await self._planner.check_digest(planned, request.plan)
         drafted = await self._deployer.draft(name, snapshot, (), view.now)

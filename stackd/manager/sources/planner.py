@@ -22,7 +22,7 @@ from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdErr
 from stackd.base.records import encode
 from stackd.base.waiting import APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.holds import without_held_stacks
-from stackd.engine.admit.commands.sources import HELD, deferral_code
+from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
@@ -30,6 +30,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
+from stackd.engine.state.builds import BuildState
 from stackd.engine.state.holds import holds_of, without_hold_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.ownership import source_of
@@ -56,16 +57,19 @@ from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
+from stackd.manager.views.builds import build_hint
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.promotion import promotion_view
 from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
+from stackd.spec.build_recipe import BuildRecipe, unbuilt_inputs
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cluster_file.write import HIDDEN
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.source_map import SourceMap
+from stackd.spec.stack import StackSpec
 
 DIGEST_LENGTH = 12
 
@@ -291,7 +295,7 @@ class SourcePlanner:
                 warnings += tuple(outdated_warnings(before, await self._tags.find_outdated(drafted.prepared)))
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
-        deferred = list(_deferrals(source, snapshot.label, drafted))
+        deferred = list(_deferrals(source, snapshot, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
         if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
             waiting = promotion_view(writer.view, source, now)
@@ -318,7 +322,8 @@ def _snapshot_of(checkout: Checkout, environment: NamedEnvironment) -> SourceSna
     return SourceSnapshot(
         label=CHECKOUT_LABEL,
         stacks=tuple(
-            LoadedStack(spec, SourceMap(), (), file, ()) for spec, file in zip(checkout.stacks, checkout.files, strict=True)
+            LoadedStack(spec, SourceMap(), (), file, (), recipes=_recipes_named_in(spec))
+            for spec, file in zip(checkout.stacks, checkout.files, strict=True)
         ),
         settings=settings.for_environment(environment),
         broken=tuple(BrokenStack(one.file, one.stack, Problem(one.code, one.message), one.is_guess) for one in checkout.broken),
@@ -327,6 +332,15 @@ def _snapshot_of(checkout: Checkout, environment: NamedEnvironment) -> SourceSna
         unseen=dict(checkout.unseen),
         cluster_file=read_cluster_file(DictFiles(checkout.cluster_files)) if checkout.cluster_files else None,
     )
+
+
+def _recipes_named_in(stack: StackSpec) -> dict[str, BuildRecipe]:
+    """Return the builds of a checkout's stack. Only their platforms are known, and a plan needs no more."""
+    recipes = {}
+    for container in (service.task.container for service in stack.services):
+        if inputs := unbuilt_inputs(container.image):
+            recipes[inputs] = BuildRecipe(context="", dockerfile="", platform=container.platform)
+    return recipes
 
 
 def _source_warnings(
@@ -357,13 +371,24 @@ def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator
             yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
-def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[str]:
+def _deferrals(source: Source, snapshot: SourceSnapshot, deployment: Deployment) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)
-    if code := deferral_code(source, label, deployment.command.content):
+    if code := deferral_code(source, snapshot.label, deployment.command.content):
         yield NEW_COMMIT.describe("the source", source.name) if code == HELD else APPROVAL.describe("the commit", source.name)
-    yield from (_describe_wait(wait, source.name) for wait in deployment.waits)
+    for wait in deployment.waits:
+        if wait.reason is WaitReason.BUILD:
+            yield f"{wait.stack} is waiting for {wait.awaited}; once the commit is in the source, {build_hint(source)}"
+        else:
+            yield _describe_wait(wait, source.name)
+    unapproved = {wait.stack for wait in deployment.waits if wait.reason is WaitReason.APPROVAL}
+    if code == UNAPPROVED:
+        unapproved = {stack.name for stack in deployment.changed}
+    for build in snapshot.builds:
+        if build.stack in unapproved and build.state is BuildState.BUILT:
+            image = build.images[-1]
+            yield f"the approval covers the image {image.name} of {build.subject}, which {image.by} has built"
 
 
 def _describe_wait(wait: Wait, source: str) -> str:

@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Protocol
 
 from stackd.base.ids import ManifestDigest
-from stackd.base.time import SECOND, Duration
+from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.promotion import promotable_commits, promotion_of
+from stackd.engine.state.promotion import has_passed, promotable_commits, promotion_of
 from stackd.engine.state.stack_promotion import candidates_of, obstacles, stack_offer
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
@@ -105,9 +105,7 @@ def promoted_digests(writer: Writer, name: str, commit: str, *, keeps_own: bool 
     upstream = view.sources.get(source.after) if source is not None else None
     if source is None or upstream is None:
         return no_fixed_digest
-    _, tested, pending = promotion_of(view, source, writer.deadline_time())
-    passed = promotable_commits(view, source, writer.deadline_time()).get(commit)
-    ran = next((row for row in (tested, pending, passed) if row is not None and row.label == commit), None)
+    ran = _upstream_revision(view, source, commit, writer.deadline_time())
     own = latest_revision(view, name) if keeps_own else None
     is_by_stack = ran is not None and ran == stack_offer(view, source)
     manifests = [row.manifest for row in candidates_of(view, name).values()] if is_by_stack else _deployed_by(ran)
@@ -122,6 +120,28 @@ def promoted_digests(writer: Writer, name: str, commit: str, *, keeps_own: bool 
         return kept[key] if key in kept else by_service.get(key) or similar
 
     return digest_of
+
+
+def promoted_images(view: View, source: Source, commit: str, now: Instant) -> set[str]:
+    """Return the images with which `commit` ran upstream. If `source` runs it already, a rebuild counts once it has passed."""
+    ran = _upstream_revision(view, source, commit, now)
+    if ran is None:
+        return set()
+    if ran == stack_offer(view, source):
+        manifests = [row.manifest for row in candidates_of(view, source.name).values()]
+    else:
+        own = latest_revision(view, source.name)
+        is_running = own is not None and own.label == commit
+        if is_running and not has_passed(view, source, ran, now):
+            return set()
+        manifests = _deployed_by(ran)
+    return {image for _, _, image in _digests(view, manifests, "")}
+
+
+def _upstream_revision(view: View, source: Source, commit: str, now: Instant) -> Revision | None:
+    _, tested, pending = promotion_of(view, source, now)
+    passed = promotable_commits(view, source, now).get(commit)
+    return next((row for row in (tested, pending, passed) if row is not None and row.label == commit), None)
 
 
 def _deployed_by(revision: Revision | None) -> list[ManifestDigest]:

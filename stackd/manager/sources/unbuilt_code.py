@@ -1,4 +1,4 @@
-"""Warns that a commit has changed the code of a service, but not its image. A source never builds."""
+"""Warns that a commit has changed the code of a service, but not its image, because builds are off."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def _warning(view: View, image: str, changes: dict[str, ChangedCode]) -> Warning
     paths = sorted({path for change in changes.values() for path in change.paths})
     message = (
         f"the commit changes code of {', '.join(services)} ({_describe(paths)}), but {image} is still the earlier build: "
-        "a source doesn't build images"
+        "builds are off for this stack"
     )
     if _pushed_image(view, image) is not None:
         hint = f"build the image, then run `stackd image push {image}` and `stackd restart {' '.join(services)}`"
@@ -90,7 +90,7 @@ def _warning(view: View, image: str, changes: dict[str, ChangedCode]) -> Warning
         hint = f"build the image on its nodes, then run `stackd service update --override --image {image} {services[0]}`"
     else:
         hint = "build the image under a new tag, and commit that tag with `stackd image set`"
-    return WarningView(message=message, hint=hint)
+    return WarningView(message=message, hint=f"set `build: true` in .stackd.yaml; or {hint}")
 
 
 def _describe(paths: Sequence[str]) -> str:

@@ -24,6 +24,7 @@ from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
+from stackd.manager.views.builds import build_finding
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.results import changed_stacks, deployment_result, stacks_changed_elsewhere
 from stackd.manager.views.revisions import evidence_view
@@ -74,6 +75,7 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         evidence=tuple(evidence_view(view, one) for one in found.evidence),
         failed_stack=found.release.stack if found.release is not None else "",
         failed_source=found.release.source if found.release is not None else "",
+        failed_build=found.failed_build,
         failed_seconds_ago=(now - found.ended_at) / SECOND if found.release is not None and found.ended_at else 0.0,
     )
 
@@ -257,6 +259,8 @@ class _Commit:
         own = [one for one in polled.waits if self._concerns(one.stack) or not one.definition]
         if trials := [one for one in own if one.trial not in (None, TrialState.HOTFIX, TrialState.LINKED)]:
             return self._on_trial(trials)
+        if building := build_finding(self._view, source, own):
+            return building
         if waits := [one for one in own if not (is_approved and one.reason is WaitReason.APPROVAL)]:
             state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
             hints = (_AWAITED[one.reason].hint(source.name) for one in waits if one.reason in _AWAITED)

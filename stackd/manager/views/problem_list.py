@@ -19,6 +19,7 @@ from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.stack_data import is_rehearsal_copy
 from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.builds import build_problems
 from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.manager.views.contained import ContainedViews
@@ -80,6 +81,7 @@ FINDERS = (
     Finder("reverts", lambda view, _now: revert_problems(view)),
     Finder("drills", drill_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
+    Finder("builds", lambda view, _now: build_problems(view)),
     Finder("pushed images", pushed_image_problems),
     Finder("users", lambda view, _now: user_problems(view)),
     Finder("users' certificates", user_expiry_problems),

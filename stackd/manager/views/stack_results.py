@@ -28,6 +28,7 @@ class Finding(NamedTuple):
     services: tuple[str, ...] = ()
     release: Release | None = None
     ended_at: Instant = Instant(0)
+    failed_build: str = ""
 
 
 CONVERGED = Finding(CommitState.CONVERGED, "all services have converged")

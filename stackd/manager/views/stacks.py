@@ -159,7 +159,7 @@ def source_view(
         promotion=promotion,
         promotes_stacks=stack_offer(view, source) is not None,
         untold=status.untold if status else "",
-        waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
+        waits=tuple(_wait_view(view, wait) for wait in status.waits) if status and not source.suspension else (),
     )
 
 
@@ -174,7 +174,8 @@ def _awaits(source: Source, status: SourceStatus | None) -> str:
     return status.seen if deferral_code(source, status.seen) == UNAPPROVED or waits else ""
 
 
-def _wait_view(wait: Wait) -> WaitView:
+def _wait_view(view: View, wait: Wait) -> WaitView:
+    build = view.builds.get(wait.build)
     return WaitView(
         stack=wait.stack,
         reason=wait.reason.value,
@@ -183,6 +184,8 @@ def _wait_view(wait: Wait) -> WaitView:
         image=wait.image,
         trial=wait.trial or "",
         message=wait.why,
+        build=wait.build,
+        build_state=build.state.value if build is not None else "",
     )
 
 

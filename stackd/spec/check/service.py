@@ -55,15 +55,15 @@ class _Checker:
         if not self._service.image:
             is_built = self._service.build != BuildDocument()
             hint = (
-                "use `stackd apply --build`; or build the image, push it, and set image: to its name"
+                "set `build: true` in the .stackd.yaml of a git source, use `stackd apply --build`, or set image:"
                 if is_built
                 else "set image: to the image that the service should run"
             )
             self._problems.key_error("spec.image.missing", f"{self._path} has no image", self._path, hint)
 
         if self._service.pull_policy == "build":
-            at, hint = f"{self._path}.pull_policy", "add a build section and use `stackd apply --build`, or remove the key"
-            self._problems.error("spec.value.choice", f"{at} is build, but nodes never build images", at, hint)
+            at, hint = f"{self._path}.pull_policy", "remove the key, or build with `build: true` or `stackd apply --build`"
+            self._problems.error("spec.value.choice", f"{at} is build, but nothing builds this image", at, hint)
 
     def check_confirmations(self) -> None:
         for name in unconfirmed_keys(self._service):

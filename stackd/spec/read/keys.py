@@ -38,7 +38,7 @@ EXTENDS = _keys("service file")
 ENV_FILE = _keys("path required format")
 
 BUILD = frozenset(["context", "dockerfile", "args", "labels", "cache_from", "extra_hosts", "network", "target"])
-"""The keys of a service's `build` section that `stackd apply --build` uses. Others are accepted, because other tools
+"""The keys of a service's `build` section that stackd builds with. Others are accepted, because other tools
 may build.
 """
 
@@ -198,7 +198,7 @@ _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config resta
 
 _SERVICE_WITHOUT_EFFECT = {
     "attach": "use `stackd logs` to see the output of all tasks",
-    "build": "only `stackd apply --build` builds images",
+    "build": "set `build: true` in the .stackd.yaml of a git source, or run `stackd apply --build`",
     "develop": "only `docker compose watch` uses this key",
     "external_links": "services on the same network reach each other by name",
     "mem_swappiness": "the node's swappiness setting applies, as with Docker on cgroup v2",

@@ -1,16 +1,16 @@
-"""Names the images of services that have a `build` section, in stacks that use Docker Compose semantics.
-
-Nodes never build images.
-"""
+"""Names the images of services that have a `build` section, and completes their arguments."""
 
 from __future__ import annotations
 
 import re
+import shlex
 
 from msgspec.structs import replace
 
 from stackd.spec.document import BuildDocument, StackDocument
+from stackd.spec.encrypted_variables import MISPLACED
 from stackd.spec.path_problems import PathProblems
+from stackd.spec.variables import Variables
 
 NEEDS_BUILD = "spec.image.unbuilt"
 
@@ -25,8 +25,8 @@ def built_image_name(stack: str, service: str) -> str:
     return re.sub("[-_]+", "-", f"{stack}-{service}".lower())
 
 
-def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProblems) -> StackDocument:
-    """Return `document` with the images that `docker compose build` produces, and warn that they must be provided.
+def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProblems, *, warns: bool) -> StackDocument:
+    """Return `document` with the images that `docker compose build` produces. `warns` says that they must be provided.
 
     They are never pulled, because a registry's image of that name, such as `mongo-express`, would be an unrelated one.
     """
@@ -35,8 +35,25 @@ def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProb
         if service.build != BuildDocument() and (not service.image or service.pull_policy == "build"):
             image, path = service.image or built_image_name(stack, name), f"{service.path}.build"
             services[name] = replace(service, image=image, pull_policy="never")
-            hint = f"run `docker compose -p {stack} build {name}` and `stackd image push {image}`, or `stackd apply --build`"
+            if not warns:
+                continue
+            hint = "for a git source, set `build: true` in .stackd.yaml; otherwise run `stackd apply --build`"
             problems.key_warning(
                 NEEDS_BUILD, f'{path}: the image "{image}" must be built beforehand', path, hint, subject=image
             )
     return replace(document, services=services)
+
+
+def with_own_arguments(build: BuildDocument, path: str, variables: Variables, problems: PathProblems) -> BuildDocument:
+    """Give each argument without a value that of the stack's env files, or drop it. An encrypted one is an error."""
+    args: dict[str, str | None] = {}
+    for name, written in build.args.items():
+        value = variables.own.get(name) if written is None else written
+        if value is None:
+            continue
+        args[name] = value
+        if written is None and (encrypted := next(iter(variables.encrypted.used_in(value)), None)) is not None:
+            message = f"{path}.args cannot use {name}, which is encrypted in {encrypted.file}: an image would reveal it"
+            hint = f"if it isn't secret, run `stackd secret encrypt {shlex.quote(encrypted.file)} --plain {encrypted.name}`"
+            problems.error(MISPLACED, message, f"{path}.args", hint)
+    return replace(build, args=args)

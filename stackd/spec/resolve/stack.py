@@ -73,7 +73,9 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     stack = stack_name(document, around, problems)
     path_problems, written = PathProblems(problems, sources), document
     if around.env_file_format == COMPOSE_FORMAT:
-        document = with_prebuilt_images(with_compose_meaning(document), stack, path_problems)
+        document = with_compose_meaning(document)
+    if around.env_file_format == COMPOSE_FORMAT or around.source_builds:
+        document = with_prebuilt_images(document, stack, path_problems, warns=not around.source_builds)
     document = with_inherited_volumes(document, path_problems)
     resolver = _Resolver(document, stack, around, path_problems)
     spec = with_dialect(resolver.spec(), written, around, path_problems)

@@ -70,6 +70,9 @@ class MemoryCluster:
     async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: object) -> dict[str, str]:
         return {}
 
+    async def with_images(self, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
+        return snapshot
+
     async def deploy(
         self,
         source: str,

@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 import click
 import msgspec
 
+from stackd.api.control.builds import REBUILD_IMAGES, BuildsRequest
 from stackd.api.control.commits import COMMIT_RESULT, RETRY_COMMIT, SYNC_STACKS, CommitResultRequest, SyncStacksRequest
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
@@ -25,6 +26,7 @@ from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.problems import format_problems
 from stackd.cli.targets import Resolver, hint_with, source_of
+from stackd.cli.wait.builds import check_built
 from stackd.cli.wait.commit import CommitWait, sync_chain
 from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
@@ -41,6 +43,7 @@ _REVISION = 12
         "stackd sync main --wait --commit 3f2a91c0",
         "stackd sync main --wait --stack shop",
         "stackd sync main --stack shop --retry",
+        "stackd sync main --build --wait",
         "stackd sync --approve-prune",
     )
 )
@@ -64,6 +67,8 @@ _REVISION = 12
     help="With --wait, repair and wait for only this stack. Can be repeated.",
 )
 @click.option("--retry", is_flag=True, help="Try a paused, failed or rolled back release again. Implies --wait.")
+@click.option("--build", is_flag=True, help="Build the images that the newest commit lacks with your Docker, and push them.")
+@click.option("--rebuild", is_flag=True, help="Build existing images again without a cache, as for a patched base image.")
 @yes_option
 @timeout_option
 @output_option("table", "json")
@@ -79,6 +84,8 @@ def sync(
     commit: str | None,
     stacks: tuple[str, ...],
     retry: bool,
+    build: bool,
+    rebuild: bool,
     yes: bool,
     timeout: Duration,
 ) -> None:
@@ -94,7 +101,12 @@ def sync(
     stacks waits only for those.
 
     --retry covers the stacks that you name, or else those of the commit. A completed migration doesn't run again.
+
+    --build needs `build: true` in .stackd.yaml, and must run in a checkout. It builds the source's commit, and not your working
+    tree. --rebuild uses the source's builder, or with --build your Docker.
     """
+    if rebuild and not source:
+        raise click.UsageError("--rebuild requires a source name")
     if retry and not source:
         raise click.UsageError("--retry requires a source name")
     wait = wait or retry
@@ -110,6 +122,10 @@ def sync(
     request = SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
     awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
     with invocation.daemon() as daemon, _suggesting_source(daemon, source):
+        if build or rebuild:
+            _supply_images(
+                daemon, invocation, request, BuildsRequest(source=source, stacks=stacks, is_rebuild=rebuild), locally=build
+            )
         if not wait:
             _sync(daemon, invocation, request, yes=yes)
         elif retry:
@@ -117,6 +133,29 @@ def sync(
         else:
             with explaining_old_failure(daemon, invocation, awaited):
                 _sync_awaited(daemon, invocation, request, awaited, timeout)
+
+
+def _supply_images(daemon: Daemon, invocation: Invocation, poll: SyncRequest, request: BuildsRequest, *, locally: bool) -> None:
+    """Poll, and then build the newest commit's images here, or else ask the source's builder for a rebuild."""
+    from stackd.cli.commands.sources.sync_builds import build_missing, sources_of_checkout  # lazy: it imports gitops
+
+    names = [request.source] if request.source else sources_of_checkout(daemon)
+    is_plain = poll == SyncRequest(source=poll.source)
+    for name in names:
+        sync_chain(daemon, msgspec.structs.replace(poll, source=name, only_news=is_plain))
+    try:
+        if locally:
+            build_missing(daemon, invocation.environment, [msgspec.structs.replace(request, source=name) for name in names])
+        else:
+            daemon.call(REBUILD_IMAGES, request)
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        raise Refused(
+            "cluster.upgrading", "cannot build: the manager runs an older stackd", hint="upgrade all managers"
+        ) from None
+    for name in names:
+        sync_chain(daemon, SyncRequest(source=name, only_news=True))
 
 
 def _sync_awaited(
@@ -233,7 +272,9 @@ def _check_synced(source: SourceView) -> None:
 
 def _check_deployed(source: SourceView, *, is_newer: bool) -> None:
     """Raise Refused if part of a source waits. The late image of a commit that `is_newer` than the sync doesn't count."""
-    if source.awaits or any(not (is_newer and one.image) for one in source.waits):
+    waits = [wait for wait in source.waits if not (is_newer and wait.image)]
+    check_built(source, waits)
+    if source.awaits or waits:
         what = ", ".join(one.stack for one in source.waits if one.stack) or source.awaits[:_REVISION]
         hint = f"run `stackd source inspect {source.name}` for the reason, or `stackd approve {source.name}` to deploy it"
         raise Refused("source.waits", f"source {source.name}: {what} is waiting to be deployed", hint=hint)

@@ -18,7 +18,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import builds_of
-from stackd.engine.state.values import BUILDS_LEVEL, PrincipalKind, UserRole
+from stackd.engine.state.values import BUILDS_LEVEL, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 
 EARLIER_BUILDS_KEPT = 60
@@ -43,7 +43,17 @@ def report_builds(draft: Draft, given: ReportBuilds) -> Applied:
     for build in rows.values():
         if build != known.get(build.key):
             draft.put(build)
+    for asked in given.builds:
+        if _is_promoted_rebuild(draft, asked, known.get(asked.key)):
+            _withdraw_approval(draft, source, asked)
     return Applied(changed=rows != known)
+
+
+def _is_promoted_rebuild(view: View, asked: Build, before: Build | None) -> bool:
+    """Return True if a promotion brings another image for the commit that the source had read before."""
+    if not asked.is_promoted or before is None or not (before.is_current and before.images):
+        return False
+    return before.images[-1].name != asked.images[-1].name and asked.commit == _newest_commit(view, before)
 
 
 def builds_after(view: View, source: Source, needed: Iterable[Build]) -> dict[str, Build]:
@@ -94,7 +104,7 @@ def _with_image(build: Build, image: BuiltImage) -> Build:
 
 def record_build(draft: Draft, given: RecordBuild) -> Applied:
     """Store a build's image. Of two that were built at the same time, the first stays."""
-    source, build = build_for_result(draft, given)
+    source, build = build_for_result(draft, given.build, given.principal, given.role)
     if build.state is BuildState.BUILT and not given.replaces:
         return Applied(changed=False)
     name = given.image.name
@@ -135,7 +145,7 @@ def _newest_commit(view: View, build: Build) -> str:
 
 def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
     """Store why a build has failed, unless it has succeeded or was asked for again since."""
-    _, build = build_for_result(draft, given)
+    _, build = build_for_result(draft, given.build, given.principal, given.role)
     if build.state is BuildState.BUILT or build.attempt != given.attempt:
         return Applied(changed=False)
     error = given.error[:LINE_LENGTH]
@@ -145,18 +155,18 @@ def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def build_for_result(view: View, given: RecordBuild | RecordBuildFailure) -> tuple[Source, Build]:
+def build_for_result(view: View, key: str, principal: Principal, role: UserRole) -> tuple[Source, Build]:
     """Return the build that a result is for, and its source. Raises Refusal if the sender may not report it."""
-    build = view.builds.get(given.build)
+    build = view.builds.get(key)
     source = view.sources.get(build.source) if build is not None else None
     if build is None or source is None or not build.is_current:
         message = "cannot record the build: its source has moved to a commit that doesn't need it"
         raise Refusal("build.unwanted", message, "run the command again to build the new commit")
-    limit = limit_of(view, given.principal)
+    limit = limit_of(view, principal)
     if limit is not None and not limit.covers(build.stack):
-        raise Refusal("policy.limit", f"cannot record the build: {given.principal.name} is limited to the stacks {limit}")
-    check_may_build(source, given.role)
-    _check_not_promoted(source, build)
+        raise Refusal("policy.limit", f"cannot record the build: {principal.name} is limited to the stacks {limit}")
+    check_may_build(source, role)
+    check_not_promoted(source, build)
     return source, build
 
 
@@ -167,7 +177,8 @@ def check_may_build(source: Source, role: UserRole) -> None:
         raise Refusal("build.untrusted", message, f"ask an admin to run `stackd sync {source.name} --build`")
 
 
-def _check_not_promoted(source: Source, build: Build) -> None:
+def check_not_promoted(source: Source, build: Build) -> None:
+    """Raise Refusal if a build takes its image from the source that this one follows."""
     if build.is_promoted:
         message = f"cannot build {build.subject}: it gets the image that ran in source {source.after}"
         raise Refusal("build.promoted", message, f"run `stackd sync {source.after} --rebuild`")
@@ -183,7 +194,7 @@ def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
     chosen = [build for build in current if build.stack in given.stacks and build.state in states]
     own = [build for build in chosen if not build.is_promoted]
     if chosen and not own:
-        _check_not_promoted(source, chosen[0])
+        check_not_promoted(source, chosen[0])
     for build in own:
         wanted = replace(build, state=BuildState.WANTED, error="", last_lines=(), commit=_newest_commit(draft, build))
         draft.put(replace(wanted, attempt=build.attempt + 1, requested_at=draft.now))

@@ -34,7 +34,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.builds import Build
+from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
@@ -54,6 +54,7 @@ from stackd.engine.state.values import (
     SourceKind,
     Suspension,
     Wait,
+    WaitReason,
 )
 from stackd.engine.state.view import View
 
@@ -255,7 +256,17 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(without_hold_of(source, given.commit), approval=approval))
     draft.event("source.approved", source.name, f"commit {given.commit} approved for deployment", principal=given.principal)
+    if status is not None and is_current:
+        _record_approved_images(draft, source, status, given)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _record_approved_images(draft: Draft, source: Source, status: SourceStatus, given: ApproveSource) -> None:
+    waiting = {wait.stack for wait in status.waits if wait.reason is WaitReason.APPROVAL}
+    for build in builds_of(draft, source.name):
+        if build.is_current and build.state is BuildState.BUILT and waiting & {"", build.stack}:
+            message = f"image {build.images[-1].name} approved for deployment"
+            draft.event("build.approved", build.subject, message, stack=build.stack, principal=given.principal)
 
 
 def deferral_code(source: Source | None, commit: str, content: str = "") -> str:

@@ -103,7 +103,7 @@ VIEWER = """
 DEPLOYER = f"""{VIEWER}
     Control: StartRun StopRun FollowRun
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
-    Control: SyncStacks RetryCommit
+    Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
     Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
     Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal RollbackStack
@@ -116,7 +116,7 @@ LIMITED = """
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
-    Control: SyncStacks RetryCommit
+    Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild
     Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanAction RunAction
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume

@@ -106,7 +106,8 @@ def test_code_is_unbuilt_until_tasks_run_a_later_push_of_its_tag() -> None:
         await source.push(stack("web:1"))
         await asyncio.sleep(1)
         await source.push({"app.py": "2", **stack("web:1", 2)})
-        assert await hints(source) == ["build the image, then run `stackd image push web:1` and `stackd restart shop_web`"]
+        by_hand = "build the image, then run `stackd image push web:1` and `stackd restart shop_web`"
+        assert await hints(source) == [f"set `build: true` in .stackd.yaml; or {by_hand}"]
         await push_image()
         assert len(await hints(source)) == 1
         await manager.submit(ForceUpdate(name="shop_web", principal=SYSTEM))

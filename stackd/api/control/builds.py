@@ -1,0 +1,80 @@
+"""The control service methods with which `stackd sync --build` and `--rebuild` supply the images of a source's builds."""
+
+from __future__ import annotations
+
+from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, Scope, Targets
+from stackd.engine.state.values import UserRole
+
+
+class BuildsRequest(Message, frozen=True, kw_only=True):
+    """Request about the builds of a source's newest commit, in `stacks` or else in all that the caller may change. With
+    `is_rebuild`, it includes those that have an image.
+    """
+
+    source: str
+    stacks: tuple[str, ...] = ()
+    is_rebuild: bool = False
+
+
+class BuildOrder(Message, frozen=True, kw_only=True):
+    """What to build for `services`. `context` and `dockerfile` are paths from the top of `commit`."""
+
+    build: str
+    attempt: int
+    stack: str
+    services: str
+    commit: str
+    context: str
+    dockerfile: str
+    platform: str = ""
+    target: str = ""
+    network: str = ""
+    args: tuple[tuple[str, str], ...] = ()
+    labels: tuple[tuple[str, str], ...] = ()
+    extra_hosts: tuple[str, ...] = ()
+    is_rebuild: bool = False
+
+
+class BuildOrders(Message, frozen=True, kw_only=True):
+    items: tuple[BuildOrder, ...]
+
+
+class PushBuildRequest(Message, frozen=True, kw_only=True):
+    """Request to record an uploaded archive or layout as the image of a build. Only a rebuild `replaces` an image."""
+
+    build: str
+    content: str
+    replaces: bool = False
+
+
+class PushedBuild(Message, frozen=True, kw_only=True):
+    """The image that a build has now."""
+
+    image: str
+
+
+class FailBuildRequest(Message, frozen=True, kw_only=True):
+    """Request to record that an attempt at a build has failed."""
+
+    build: str
+    attempt: int
+    error: str
+    last_lines: tuple[str, ...] = ()
+
+
+_STACKS_OF_SOURCE = Scope(lambda request: Targets(shared_sources=(request.source,), stacks=request.stacks))
+
+BUILD_ORDERS = Unary("Control.BuildOrders", BuildsRequest, BuildOrders, needs=UserRole.DEPLOYER, scope=_STACKS_OF_SOURCE)
+REBUILD_IMAGES = Unary("Control.RebuildImages", BuildsRequest, Empty, needs=UserRole.DEPLOYER, scope=_STACKS_OF_SOURCE)
+PUSH_BUILD = Unary(
+    "Control.PushBuild",
+    PushBuildRequest,
+    PushedBuild,
+    needs=UserRole.DEPLOYER,
+    timeout_seconds=3600.0,
+    scope=CHECKED_ON_ADMISSION,
+)
+FAIL_BUILD = Unary("Control.FailBuild", FailBuildRequest, Empty, needs=UserRole.DEPLOYER, scope=CHECKED_ON_ADMISSION)
+
+BUILD_METHODS = methods_in(globals())

@@ -1,0 +1,135 @@
+"""`stackd sync --build`: builds the images that a source's newest commit lacks with the local Docker, and pushes them."""
+
+from __future__ import annotations
+
+import tempfile
+from collections import deque
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import click
+
+from stackd.api.control.builds import (
+    BUILD_ORDERS,
+    FAIL_BUILD,
+    PUSH_BUILD,
+    BuildOrder,
+    BuildsRequest,
+    FailBuildRequest,
+    PushBuildRequest,
+)
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import NotFound, StackdError
+from stackd.builds.commit_files import list_context
+from stackd.builds.docker import DockerBuild, build_options, run_docker
+from stackd.builds.folder import BuildFolder
+from stackd.cli.apply.uploads import upload_image_archive
+from stackd.cli.core.errors import RolloutFailed
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.docker_cli import export_from_docker
+from stackd.cli.local_commit import has_commit, open_commit
+from stackd.cli.local_repository import repositories_of, repository_root
+from stackd.gitops.remote import repository_of
+from stackd.spec.document import BuildDocument
+
+LINES_KEPT = 20
+"""Number of lines of a failed build's output that the cluster is told."""
+
+_FAULTS_OF_THE_COMMIT = ("cli.build.failed", "build.context.", "spec.file.", "image.platform")
+
+_note = partial(click.echo, err=True)
+
+
+def sources_of_checkout(daemon: Daemon) -> list[str]:
+    """Return the git sources that deploy the repository in the working directory. Raises NotFound if there is none."""
+    top = _checkout()
+    known = repositories_of(top)
+    names = []
+    for source in daemon.call(STATUS, Empty()).sources:
+        if source.kind != "git" or source.suspended is not None:
+            continue
+        if repository_of(source.location) in known or (source.seen and has_commit(top, source.seen)):
+            names.append(source.name)
+    if not names:
+        message = f"cannot build: no active source deploys the repository in {top}"
+        raise NotFound("build.commit.missing", message, hint="name the source: `stackd sync SOURCE --build`")
+    return names
+
+
+def build_missing(daemon: Daemon, environment: Mapping[str, str], requests: Sequence[BuildsRequest]) -> None:
+    """Build and push what each request selects. A failure stops only its own stack, and is raised at the end."""
+    failures: dict[str, StackdError] = {}
+    orders = [order for request in requests for order in daemon.call(BUILD_ORDERS, request).items]
+    if not orders:
+        _note("There is no image to build.")
+    for order in orders:
+        if order.stack in failures:
+            continue
+        lines: deque[str] = deque(maxlen=LINES_KEPT)
+        try:
+            _push(daemon, environment, order, _build(environment, order, lines))
+        except StackdError as error:
+            if not error.code.startswith(_FAULTS_OF_THE_COMMIT):
+                raise
+            reason = "docker build exited with an error" if error.code == "cli.build.failed" else error.message
+            daemon.call(
+                FAIL_BUILD, FailBuildRequest(build=order.build, attempt=order.attempt, error=reason, last_lines=tuple(lines))
+            )
+            failures[order.stack] = StackdError(
+                error.code, f"the build of {order.services} has failed: {reason}", hint=error.hint
+            )
+    if errors := list(failures.values()):
+        raise RolloutFailed("build.failed", "; ".join(error.message for error in errors), hint=errors[0].hint)
+
+
+def _checkout() -> Path:
+    top = repository_root(Path.cwd())
+    if top is None:
+        message = f"cannot build: {Path.cwd()} is not in a git repository"
+        raise NotFound("build.commit.missing", message, hint="run the command in a checkout of the source")
+    return top
+
+
+def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str]) -> str:
+    """Build an image from the commit's files, and return its ID. `lines` gets Docker's output."""
+
+    def show(line: str) -> None:
+        lines.append(line)
+        _note(line)
+
+    top = _checkout()
+    run_docker(environment, "version", "--format", "{{.Server.Version}}")  # a stopped engine is no fault of the commit
+    _note(f"Building {order.services} from commit {order.commit[:12]}")
+    with tempfile.TemporaryDirectory(prefix="stackd-build-") as scratch:
+        folder = BuildFolder(Path(scratch))
+        with open_commit(top, order.commit) as (tree, blobs):
+            folder.update(list_context(tree, order.context, order.dockerfile), blobs.read_all)
+        build = DockerBuild(
+            order.services, environment, context=str(folder.context), dockerfile=str(folder.dockerfile), options=_options(order)
+        )
+        return build.run(show)
+
+
+def _options(order: BuildOrder) -> list[str]:
+    section = BuildDocument(
+        args=dict(order.args),
+        labels=dict(order.labels),
+        extra_hosts=order.extra_hosts,
+        network=order.network,
+        target=order.target,
+    )
+    options = list(build_options(section, order.platform))
+    if order.is_rebuild:
+        options += ["--no-cache", "--pull"]
+    return options
+
+
+def _push(daemon: Daemon, environment: Mapping[str, str], order: BuildOrder, image_id: str) -> None:
+    _note(f"Pushing the image of {order.services}")
+    with tempfile.TemporaryFile() as archive:
+        export_from_docker(environment, image_id, archive)
+        content = upload_image_archive(daemon, archive, _note)
+    pushed = daemon.call(PUSH_BUILD, PushBuildRequest(build=order.build, content=content, replaces=order.is_rebuild))
+    _note(f"The image of {order.services} is {pushed.image}")

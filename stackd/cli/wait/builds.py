@@ -1,0 +1,57 @@
+"""Waits for the builds of sources' commits, and reports those that have failed or that nobody runs."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Sequence
+
+from stackd.api.control.commits import CommitResultView
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.api.views import SourceView, WaitView
+from stackd.base.errors import Refused
+from stackd.base.time import Duration
+from stackd.cli.core.errors import RolloutFailed
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.poll import PollResult, poll_reports
+from stackd.cli.wait.waiter import Report
+
+
+def builds_underway(source: SourceView) -> list[WaitView]:
+    """Return a source's waits for builds that end by themselves: its builder has them, or their images have just arrived."""
+    failed = {wait.stack for wait in source.waits if wait.build_state == "failed"}
+    states = ("built", "wanted") if source.builder else ("built",)
+    if source.error and source.error_code != "source.stack.skipped":
+        return []
+    return [wait for wait in source.waits if wait.build_state in states and wait.stack not in failed]
+
+
+def build_reports(daemon: Daemon, sources: Sequence[str], timeout: Duration) -> Generator[Report]:
+    """Yield the progress of the sources' builds until none is underway. Raises RolloutTimedOut."""
+
+    def poll() -> PollResult:
+        selected = (source for source in daemon.call(STATUS, Empty()).sources if source.name in sources)
+        waits = [wait for source in selected for wait in builds_underway(source)]
+        lines = {wait.build: f"{wait.stack} is waiting for the build of {wait.message}" for wait in waits}
+        return PollResult(lines, done=not waits)
+
+    yield from poll_reports(poll, timeout, "the build continues; run the command again to keep waiting")
+
+
+def build_failure(source: str, result: CommitResultView) -> RolloutFailed:
+    """Return the error for a commit whose build has failed."""
+    message = f"source {source}: {result.commit[:12]}: {result.message}"
+    hint = f"push a fix, or run `stackd sync {source} --retry`; if the source has no builder, add --build"
+    error = RolloutFailed("build.failed", message, hint=hint)
+    error.evidence = result.evidence
+    return error
+
+
+def check_built(source: SourceView, waits: Iterable[WaitView]) -> None:
+    """Raise the error for the first of a source's `waits` that is for a build."""
+    for wait in waits:
+        if wait.build_state == "failed":
+            message = f"source {source.name}: the build of {wait.message} has failed"
+            raise RolloutFailed("build.failed", message, hint="run `stackd status` for its output")
+        if wait.build:
+            message = f"source {source.name}: {wait.stack} is waiting for the build of {wait.message}"
+            raise Refused("source.waits", message, hint=f"run `stackd sync {source.name} --build --wait` in a checkout")

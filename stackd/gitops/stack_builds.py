@@ -1,0 +1,160 @@
+"""Works out the builds of a commit's stack, and makes its services name them in place of images (design/074).
+
+Does no I/O of its own.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from msgspec import structs
+
+from stackd.base.digest_encoding import encode_for_digest
+from stackd.base.errors import Problem, SpecErrors, StackdError
+from stackd.engine.state.pushed_images import tagged_name
+from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
+from stackd.gitops.git import FILES
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.snapshot import SourceTree
+from stackd.spec.build_recipe import DIGITS, BuildRecipe, unbuilt_name, unsupported_keys, with_built_image
+from stackd.spec.document import BuildDocument
+from stackd.spec.load import LoadedStack
+from stackd.spec.resolve.built_images import built_image_name
+from stackd.spec.stack import ServiceSpec
+
+_OUTSIDE = re.compile(r"[a-z]+://|git@|/|~")
+"""Matches the start of a URL, or of a path on a host."""
+
+_OPT_OUT = f"or set `build: false` for this stack in {SETTINGS_FILE} and build the image elsewhere"
+
+
+def with_recipes(stack: LoadedStack, tree: SourceTree, suffix: str) -> LoadedStack:
+    """Return a stack whose built services, and those that name their images, have the `unbuilt_name` of their builds.
+
+    `suffix` is that of its environment. Raises SpecErrors.
+    """
+    if not isinstance(tree, GitTree):
+        message = f"cannot build {stack.spec.name}_{min(stack.builds)}: only a git source builds, and this is a directory"
+        hint = f"add the repository with `stackd source add NAME --git URL`, {_OPT_OUT}"
+        raise SpecErrors([_problem(stack, "build.source.directory", message, f"{min(stack.builds)}.build", hint)])
+    if problems := list(_unsupported(stack)):
+        raise SpecErrors(problems)
+    recipes = {service.name: _recipe(stack, service, tree) for service in stack.spec.services if service.name in stack.builds}
+    hashes = {recipe: hash_inputs(tree, recipe) for recipe in set(recipes.values())}
+    inputs = {service: hashes[recipe] for service, recipe in recipes.items()}
+    inputs |= _sharing_services(stack, inputs, suffix)
+    services = []
+    for service in stack.spec.services:
+        if service.name in inputs:
+            service = with_built_image(service, unbuilt_name(stack.spec.name, inputs[service.name]))
+        services.append(service)
+    return replace(
+        stack,
+        spec=structs.replace(stack.spec, services=tuple(services)),
+        recipes={hashes[recipe]: recipe for recipe in recipes.values()},
+    )
+
+
+def hash_inputs(tree: GitTree, recipe: BuildRecipe) -> str:
+    """Hash what a build reads: its options, its Dockerfile, and the files of its context that Docker doesn't ignore."""
+    patterns = ignore_patterns(tree, (recipe.dockerfile + IGNORE_FILE, posixpath.join(recipe.context, IGNORE_FILE)))
+    files = []
+    folders = set()
+    for path in tree.below(recipe.context):
+        name = path[len(recipe.context) :].lstrip("/")
+        if not is_ignored(name, patterns):
+            files.append((name, tree.entries[path].mode, tree.content_id(tree.entries[path])))
+            continue
+        while (name := posixpath.dirname(name)) and name not in folders:  # Docker keeps a folder whose files it ignores
+            folders.add(name)
+    kept_folders = sorted(name for name in folders if not is_ignored(name, patterns))
+    dockerfile = tree.content_id(tree.entries[recipe.dockerfile])
+    options = encode_for_digest(structs.replace(recipe, context="", dockerfile=""))
+    return hashlib.sha256(ascii((options, dockerfile, patterns, files, kept_folders)).encode()).hexdigest()[:DIGITS]
+
+
+def daemon_variable_problems(stack: LoadedStack, without_variables: Mapping[str, BuildDocument]) -> Iterator[Problem]:
+    """Yield an error for each build that differs from how it reads `without_variables` of the daemon."""
+    for service, build in stack.builds.items():
+        if without_variables.get(service) != build:
+            message = f"cannot build {stack.spec.name}_{service}: its build section uses a variable of the daemon's environment"
+            hint = "write the value in the stack file, or commit it in .env"
+            yield _problem(stack, "build.variable.daemon", message, f"{service}.build", hint)
+
+
+def _unsupported(stack: LoadedStack) -> Iterator[Problem]:
+    for service, build in stack.builds.items():
+        reasons = dict.fromkeys(unsupported_keys(build), "is not supported")
+        if build.network not in ("", "default", "none"):
+            reasons["network"] = "can only be none or default"
+        for key, path in (("context", build.context), ("dockerfile", build.dockerfile)):
+            if _OUTSIDE.match(path):
+                reasons[key] = "must be a relative path in the repository"
+        for key, reason in reasons.items():
+            message = f"cannot build {stack.spec.name}_{service}: build.{key} {reason}"
+            yield _problem(stack, "build.key.unsupported", message, f"{service}.build.{key}", f"change that key, {_OPT_OUT}")
+
+
+def _recipe(stack: LoadedStack, service: ServiceSpec, tree: GitTree) -> BuildRecipe:
+    build = stack.builds[service.name]
+    try:
+        context = tree.locate(tree.from_top(posixpath.dirname(stack.file)), build.context or ".")
+        dockerfile = tree.locate(context, build.dockerfile or "Dockerfile")
+        _check_exists(tree, context, dockerfile)
+    except StackdError as error:
+        message = f"cannot build {stack.spec.name}_{service.name}: {error.message}"
+        raise SpecErrors([_problem(stack, error.code, message, f"{service.name}.build", error.hint)]) from error
+    return BuildRecipe(
+        context=context,
+        dockerfile=dockerfile,
+        args=tuple(sorted((name, value or "") for name, value in build.args.items())),
+        labels=tuple(sorted(build.labels.items())),
+        extra_hosts=build.extra_hosts,
+        network="none" if build.network == "none" else "",
+        target=build.target,
+        platform=service.task.container.platform,
+    )
+
+
+def _check_exists(tree: GitTree, context: str, dockerfile: str) -> None:
+    if not tree.below(context):
+        message = f'the context "{context}" is no directory of the commit'
+        raise StackdError("build.context.missing", message, hint="commit the directory; submodules are not supported")
+    entry = tree.entries.get(dockerfile)
+    if entry is None or entry.mode not in FILES:
+        message = f'the Dockerfile "{dockerfile}" is not in the commit'
+        raise StackdError("build.context.missing", message, hint="commit it, or correct build.dockerfile")
+
+
+def _sharing_services(stack: LoadedStack, inputs: Mapping[str, str], suffix: str) -> dict[str, str]:
+    """Return the build's inputs for each service without a `build` section that names the image of one."""
+    builders: dict[str, list[str]] = {}
+    for service in stack.spec.services:
+        if service.name not in inputs:
+            continue
+        image = service.task.container.image
+        names = {image}
+        if image == built_image_name(stack.spec.name, service.name):  # the file can't know its environment's suffix
+            names.add(built_image_name(stack.spec.name.removesuffix(suffix), service.name))
+        for name in names:
+            builders.setdefault(tagged_name(name), []).append(service.name)
+    sharing = {}
+    for service in stack.spec.services:
+        image = service.task.container.image
+        if service.name in inputs or "@" in image or not (named := builders.get(tagged_name(image))):
+            continue
+        if len({inputs[name] for name in named}) > 1:
+            message = f"{stack.spec.name}_{service.name} runs {image}, which {' and '.join(named)} build differently"
+            hint = "give each build its own image name"
+            raise SpecErrors([_problem(stack, "build.image.ambiguous", message, f"{service.name}.image", hint)])
+        sharing[service.name] = inputs[named[0]]
+    return sharing
+
+
+def _problem(stack: LoadedStack, code: str, message: str, key: str, hint: str | None) -> Problem:
+    return Problem(code, message, stack.sources.position(f"services.{key}"), hint)

@@ -1,0 +1,171 @@
+"""The handlers for `stackd sync --build` and `--rebuild` (design/074)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Protocol
+
+from stackd.api.control import builds as api
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import handles
+from stackd.base.errors import Refused
+from stackd.engine.admit.commands.builds import build_for_result, check_may_build, check_not_promoted
+from stackd.engine.admit.commands.sources import check_not_suspended
+from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.host_policy import host_access_of
+from stackd.engine.state.model import Source
+from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.values import Principal, UserRole, WaitReason
+from stackd.manager.core.writer import Writer
+from stackd.manager.sources.commit_results import LastSnapshot, find_source
+from stackd.spec.compose_keys import effective_task
+
+
+class RecordImage(Protocol):
+    """`manager.images.built.record_image`, for one manager."""
+
+    async def __call__(self, key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool) -> str: ...
+
+
+async def refuse_image(key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool) -> str:
+    raise Refused("image.archive.bad", "cannot record the build: this manager has no content store")
+
+
+class BuildHandlers:
+    """RPC handlers that tell a user what to build, and take the results."""
+
+    def __init__(self, writer: Writer, record_image: RecordImage, last_snapshot: LastSnapshot) -> None:
+        self._writer = writer
+        self._record_image = record_image
+        self._last_snapshot = last_snapshot
+
+    @handles(api.BUILD_ORDERS)
+    async def orders(self, request: api.BuildsRequest, caller: Caller) -> api.BuildOrders:
+        """List what to build. A caller whose image would be refused learns it here, before the build."""
+        source = find_source(self._writer.view, request.source)
+        with _as_errors():
+            builds = self._selected(source, request, caller)
+            for build in builds:
+                check_may_build(source, caller.role)
+                self._check_host_access(build, caller)
+        status = self._writer.view.source_statuses.get(source.name)
+        newest = status.seen if status is not None else ""
+        return api.BuildOrders(items=tuple(_order(build, newest, is_rebuild=request.is_rebuild) for build in builds))
+
+    @handles(api.REBUILD_IMAGES)
+    async def rebuild(self, request: api.BuildsRequest, caller: Caller) -> Empty:
+        source = find_source(self._writer.view, request.source)
+        with _as_errors():
+            stacks = tuple(sorted({build.stack for build in self._selected(source, request, caller)}))
+        if not source.builder:
+            message = f"cannot rebuild: source {source.name} has no builder"
+            raise Refused(
+                "build.builder.none", message, hint=f"run `stackd sync {source.name} --build --rebuild` in a checkout"
+            )
+        await self._writer.execute(
+            RequestBuilds(source=source.name, stacks=stacks, principal=caller.principal, is_rebuild=True)
+        )
+        return Empty()
+
+    @handles(api.PUSH_BUILD)
+    async def push(self, request: api.PushBuildRequest, caller: Caller) -> api.PushedBuild:
+        with _as_errors():
+            _, build = build_for_result(self._writer.view, request.build, caller.principal, caller.role)
+            self._check_host_access(build, caller)
+        image = await self._record_image(
+            request.build, request.content, caller.principal, caller.role, replaces=request.replaces
+        )
+        return api.PushedBuild(image=image)
+
+    @handles(api.FAIL_BUILD)
+    async def fail(self, request: api.FailBuildRequest, caller: Caller) -> Empty:
+        """Record a user's failure, unless the source has a builder, which may yet succeed."""
+        with _as_errors():
+            source, _ = build_for_result(self._writer.view, request.build, caller.principal, caller.role)
+        if not source.builder:
+            failure = RecordBuildFailure(
+                build=request.build,
+                attempt=request.attempt,
+                error=request.error,
+                last_lines=request.last_lines,
+                principal=caller.principal,
+                role=caller.role,
+            )
+            await self._writer.execute(failure)
+        return Empty()
+
+    def _selected(self, source: Source, request: api.BuildsRequest, caller: Caller) -> list[Build]:
+        """Return the builds that a request is about. Raises Refusal."""
+        view = self._writer.view
+        check_not_suspended(source)
+        builds = [build for build in builds_of(view, source.name) if build.is_current]
+        if request.stacks:
+            builds = [build for build in builds if build.stack in request.stacks]
+        if caller.limit is not None:
+            builds = [build for build in builds if caller.limit.covers(build.stack)]
+        status = view.source_statuses.get(source.name)
+        if status is None:
+            return []
+        if not request.is_rebuild:
+            on_trial = {wait.stack for wait in status.waits if wait.reason is WaitReason.PROMOTION}
+            missing = (build for build in builds if build.state is not BuildState.BUILT)
+            return [build for build in missing if build.commit == status.seen and build.stack not in on_trial]
+        if not builds:
+            message = f"cannot rebuild: source {source.name} builds no image for {', '.join(request.stacks) or 'your stacks'}"
+            raise Refusal("build.none", message, "set `build: true` in .stackd.yaml")
+        if any(commit.commit == status.seen and commit.error for commit in status.passed):
+            message = f"cannot rebuild: the newest commit of source {source.name} was refused"
+            raise Refusal("source.commit.refused", message, "push a commit that corrects the error")
+        own = [build for build in builds if not build.is_promoted]
+        if not own:
+            check_not_promoted(source, builds[0])
+        return own
+
+    def _check_host_access(self, build: Build, caller: Caller) -> None:
+        """Raise Refusal if the commit gives a build's services access to hosts that the caller may not have."""
+        rights = HostAccessChecker(self._writer.view, caller.principal, caller.role)
+        if rights.is_unrestricted():
+            return
+        snapshot = self._last_snapshot(build.source)
+        stack = next((stack for stack in (snapshot.stacks if snapshot else ()) if stack.spec.name == build.stack), None)
+        if stack is None or build.inputs not in stack.recipes:
+            message = f"cannot build {build.subject}: source {build.source} hasn't read a valid commit that needs it"
+            raise Refusal("build.unwanted", message, "run the command again")
+        for service in stack.spec.services:
+            if service.name in build.services:
+                rights.require(
+                    f"cannot supply the image: {build.stack}_{service.name}", host_access_of(effective_task(service))
+                )
+        rights.check()
+
+
+@contextmanager
+def _as_errors() -> Iterator[None]:
+    try:
+        yield
+    except Refusal as refusal:
+        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
+
+
+def _order(build: Build, newest: str, *, is_rebuild: bool) -> api.BuildOrder:
+    recipe = build.recipe
+    return api.BuildOrder(
+        build=build.key,
+        attempt=build.attempt,
+        stack=build.stack,
+        services=build.subject,
+        commit=newest,
+        context=recipe.context,
+        dockerfile=recipe.dockerfile,
+        platform=recipe.platform,
+        target=recipe.target,
+        network=recipe.network,
+        args=recipe.args,
+        labels=recipe.labels,
+        extra_hosts=recipe.extra_hosts,
+        is_rebuild=is_rebuild or build.is_rebuild,
+    )

@@ -1,0 +1,139 @@
+"""Matches the builds of a commit with the images that the cluster has (design/074). No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import replace
+
+from msgspec import structs
+
+from stackd.base.errors import Position, Problem, SpecErrors
+from stackd.base.time import Instant
+from stackd.engine.state.builds import Build, BuildState, BuiltImage, build_key
+from stackd.engine.state.built_images import available_images, may_run, usable_images
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.view import View
+from stackd.gitops.broken_stacks import without_stacks
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.images.model import parse_platform
+from stackd.manager.sources.promotion import promoted_images
+from stackd.spec.build_recipe import unbuilt_inputs, unbuilt_name, with_built_image
+from stackd.spec.load import LoadedStack
+
+
+def needed_builds(view: View, source: Source, snapshot: SourceSnapshot, now: Instant) -> tuple[Build, ...]:
+    """Return the builds of a commit, for `ReportBuilds`. Those that a promotion supplies have their image."""
+    builds = [build for stack in snapshot.stacks for build in _builds_of(source, snapshot, stack)]
+    if not builds:
+        return ()
+    platforms = _node_platforms(view)
+    builds = [_with_platform(view, build, platforms) for build in builds]
+    upstream = view.sources.get(source.after)
+    if upstream is None:
+        return tuple(builds)
+    tested = promoted_images(view, source, snapshot.label, now)
+    available = available_images(view)
+    needed = []
+    for build in builds:
+        if (image := _promoted_image(view, source, upstream, build, tested, available)) is not None:
+            build = structs.replace(build, state=BuildState.BUILT, is_promoted=True, images=(image,))
+        needed.append(build)
+    return tuple(needed)
+
+
+def _builds_of(source: Source, snapshot: SourceSnapshot, stack: LoadedStack) -> Iterator[Build]:
+    for inputs, recipe in stack.recipes.items():
+        image = unbuilt_name(stack.spec.name, inputs)
+        yield Build(
+            source=source.name,
+            stack=stack.spec.name,
+            inputs=inputs,
+            commit=snapshot.label,
+            services=tuple(service.name for service in stack.spec.services if service.task.container.image == image),
+            recipe=recipe,
+            needs_approval=snapshot.settings.rules_for(stack.spec.name, stack.file).needs_approval,
+        )
+
+
+def _node_platforms(view: View) -> list[str]:
+    """Return the platforms of the cluster's nodes, the most common first."""
+    machines = sorted(status.description.arch for status in view.node_statuses.values() if status.description.arch)
+    platforms = (parse_platform("", machine) for machine in machines)
+    counts = Counter(f"{platform.os}/{platform.architecture}" for platform in platforms)
+    return [platform for platform, _ in counts.most_common()]
+
+
+def _with_platform(view: View, build: Build, platforms: list[str]) -> Build:
+    """Give a build without a platform that of most nodes. It keeps that while any node has it, so a new node builds nothing."""
+    if build.recipe.platform:
+        return build
+    known = view.builds.get(build.key)
+    platform = next(iter(platforms), "")
+    if known is not None and (known.recipe.platform in platforms or not platforms):
+        platform = known.recipe.platform
+    return structs.replace(build, recipe=structs.replace(build.recipe, platform=platform))
+
+
+def _promoted_image(
+    view: View, source: Source, upstream: Source, build: Build, tested: Container[str], available: Container[str]
+) -> BuiltImage | None:
+    """Return the image that the upstream has for the same inputs, if `source` should take it. A `tested` one comes first."""
+    twin = view.builds.get(build_key(upstream.name, build.stack.removesuffix(source.suffix) + upstream.suffix, build.inputs))
+    if twin is None or twin.recipe.platform != build.recipe.platform:
+        return None
+    offered = [image for image in reversed(twin.images) if may_run(source, image, available)]
+    for image in offered:
+        if image.name in tested:
+            return image
+    own = view.builds.get(build.key)
+    if own is not None and usable_images(source, own, available):
+        return own.images[-1] if own.is_promoted else None
+    return next(iter(offered), None)
+
+
+def with_built_images(snapshot: SourceSnapshot, rows: Mapping[str, Build]) -> SourceSnapshot:
+    """Return a commit whose services name the images of their builds among `rows`, as far as these exist."""
+    builds = {(build.stack, build.inputs): build for build in rows.values() if build.is_current}
+    return replace(
+        snapshot,
+        stacks=tuple(_with_images(stack, builds) if stack.recipes else stack for stack in snapshot.stacks),
+        builds=tuple(builds.values()),
+        unbuilt={stack.spec.name: stack for stack in snapshot.stacks if stack.recipes},
+    )
+
+
+def _with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) -> LoadedStack:
+    services = []
+    for service in stack.spec.services:
+        image = service.task.container.image
+        if (build := builds.get((stack.spec.name, unbuilt_inputs(image)))) is not None:
+            if build.state is BuildState.BUILT:
+                image = build.images[-1].name
+            service = with_built_image(service, image, build.recipe.platform)
+        services.append(service)
+    return replace(stack, spec=structs.replace(stack.spec, services=tuple(services)))
+
+
+def build_waits(snapshot: SourceSnapshot) -> Iterator[Wait]:
+    """Yield a wait for each build of a commit that lacks its image."""
+    for build in snapshot.builds:
+        if build.state is not BuildState.BUILT:
+            image = unbuilt_name(build.stack, build.inputs)
+            yield Wait(stack=build.stack, reason=WaitReason.BUILD, image=image, why=build.subject, build=build.key)
+
+
+def without_built_stacks(snapshot: SourceSnapshot) -> SourceSnapshot:
+    """Skip the stacks that ask for builds, in a cluster with older managers. Raises SpecErrors if none may be skipped."""
+    problems = {}
+    for stack in snapshot.stacks:
+        if stack.recipes:
+            message = f"cannot build the images of {stack.spec.name}: not every manager supports `build: true` yet"
+            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+            problems[stack.spec.name] = Problem("cluster.upgrading", message, Position(stack.file), hint)
+    if not problems:
+        return snapshot
+    if not snapshot.settings.skips_errors:
+        raise SpecErrors(problems.values())
+    return without_stacks(snapshot, problems, {})

@@ -1,0 +1,84 @@
+"""Says which builds the stacks of a source wait for, and how the wait ends."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from stackd.api.control.commits import CommitState
+from stackd.api.views import ProblemView, rfc3339
+from stackd.base.ids import NodeId
+from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.model import Source
+from stackd.engine.state.source_builds import awaited_builds
+from stackd.engine.state.values import FailureEvidence, Wait
+from stackd.engine.state.view import View
+from stackd.gitops.runner import COMMIT_DIGITS
+from stackd.manager.views.problems import ACT, KNOW
+from stackd.manager.views.stack_results import Finding
+
+
+def build_hint(source: Source) -> str:
+    """Return what makes a source's missing image appear."""
+    if source.builder:
+        return "the source's builder builds it"
+    return f"run `stackd sync {source.name} --build` in a checkout"
+
+
+def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding | None:
+    """Return the state of stacks that wait for builds, or None if none of `waits` is for one."""
+    waits = [wait for wait in waits if wait.build]
+    if not waits:
+        return None
+    builds = list(filter(None, (view.builds.get(wait.build) for wait in waits)))
+    if failed := [build for build in builds if build.state is BuildState.FAILED]:
+        message = f"the build of {failed[0].subject} has failed: {failed[0].error}"
+        return Finding(CommitState.FAILED, message, tuple(map(_evidence, failed)), failed_build=failed[0].subject)
+    message = "; ".join(f"{wait.stack} is waiting for {wait.awaited}" for wait in waits)
+    if source.builder or all(build.state is BuildState.BUILT for build in builds):
+        return Finding(CommitState.PENDING, message)
+    return Finding(CommitState.BLOCKED, f"{message}; {build_hint(source)}")
+
+
+def _evidence(build: Build) -> FailureEvidence:
+    service = f"{build.stack}_{build.services[0]}"
+    return FailureEvidence(
+        task=service, node=NodeId(""), at=build.requested_at, message=build.error, last_lines=build.last_lines
+    )
+
+
+def build_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a problem for each build that a stack waits for."""
+    for source in view.sources.values():
+        for build in awaited_builds(view, source):
+            yield _problem(view, source, build)
+
+
+def _problem(view: View, source: Source, build: Build) -> ProblemView:
+    commit = f"commit {build.commit[:COMMIT_DIGITS]} of source {source.name}"
+    has_failed = build.state is BuildState.FAILED
+    if has_failed:
+        what = f"the build of {build.subject} has failed for {commit}"
+        why = build.error
+        step = f"push a fix, or run `stackd sync {source.name} {'--retry' if source.builder else '--build'}`"
+    elif source.builder:
+        what = f"{commit} is waiting for the build of {build.subject}"
+        why = build_hint(source)
+        step = f"run `stackd sync {source.name} --wait` to follow it"
+    else:
+        what = f"{commit} is waiting for the build of {build.subject}"
+        why = "the source has no builder"
+        step = f"{build_hint(source)}, or `stackd source update {source.name} --builder NODE`"
+    return ProblemView(
+        level=KNOW if source.builder and not has_failed else ACT,
+        kind="build-failed" if has_failed else "build",
+        subject=build.stack,
+        stack=build.stack,
+        source=source.name,
+        what=what,
+        why=why,
+        since=rfc3339(build.requested_at),
+        evidence=build.last_lines,
+        next=step,
+        code="build.failed" if has_failed else "",
+        effect="the current release keeps running" if build.stack in view.stacks else "",
+    )
