@@ -17,6 +17,7 @@ from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, find_candidates, i
 from stackd.gitops.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, services_in, yaml_root
 from stackd.gitops.patterns import pattern_for
 from stackd.gitops.production_files import FileChoice, choose_production_files
+from stackd.gitops.proposed_builds import with_builds
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
@@ -79,7 +80,7 @@ def propose_settings(
             files[index] = replace(file, overrides=(), is_declared=True)
     settings = _settings_for(tree, files, _names(tree, files, inputs, variables_in), dialects)
     left_out = {path: why for path, why in left_out.items() if path not in used and path not in doubtful}
-    settings = _excluding_others(settings, tree, root_name, files, skipped)
+    settings = with_builds(_excluding_others(settings, tree, root_name, files, skipped), tree, root_name)
     return Proposal(settings, dialects, dict(sorted(doubtful.items())), left_out)
 
 
@@ -225,7 +226,10 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
 
 def _rules_document(rules: DeployRules) -> dict[str, Any]:
     document = {"files": list(rules.files or ()), "dialect": rules.dialect, "env_file": rules.env_file_format}
-    return {key: value for key, value in document.items() if value}
+    written: dict[str, Any] = {key: value for key, value in document.items() if value}
+    if rules.builds is not None:
+        written["build"] = rules.builds
+    return written
 
 
 def _is_foreign(tree: SourceTree, path: str) -> bool:

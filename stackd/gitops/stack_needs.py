@@ -15,11 +15,12 @@ from stackd.gitops.discovery import StackFile
 from stackd.gitops.load_options import override_texts, read_hint, with_source_rules
 from stackd.gitops.settings import SourceSettings
 from stackd.gitops.shared_objects import conflicts_between, share_networks, undefined_externals
-from stackd.gitops.snapshot import SourceTree, TreeFiles
+from stackd.gitops.snapshot import SourceTree
+from stackd.gitops.stack_builds import with_recipes
 from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.document import StackDocument
-from stackd.spec.load import LoadedStack, load_document
+from stackd.spec.load import LoadedStack, load_document, source_builds_in
 from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.built_images import builds_in
 from stackd.spec.resolve.stack import resolve
@@ -55,8 +56,8 @@ class BuiltImage:
 class StackNeeds:
     """The prerequisites for deploying a stack from git: allowlist entries, external objects, variables without a value, and
     files that git doesn't have. Of those, `secret_files` are env files and secrets, which may be committed encrypted. `errors`
-    are its other errors, which need a change of its files. `images` must be built. `stack` is incomplete unless
-    `has_loaded`.
+    are its other errors, which need a change of its files. `images` must be built, and `build_errors` say why a source
+    can't build them. `stack` is incomplete unless `has_loaded`.
     """
 
     stack: LoadedStack
@@ -70,6 +71,7 @@ class StackNeeds:
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
     images: tuple[BuiltImage, ...] = ()
+    build_errors: tuple[Problem, ...] = ()
     has_loaded: bool = False
     differences: tuple[str, ...] = ()
     """The ways in which the deployment would differ from the checkout (`checkout_differences`)."""
@@ -125,7 +127,7 @@ def needs_of_stacks(
     """Return the prerequisites for deploying the stacks in `files` from git, including the conflicts between them.
     `ignored_variables` has the variables of the `.env` files that git ignores, by directory.
     """
-    alone = [_needs_of(file, tree.files(file.folder), settings, ignored_variables.get(file.folder, {})) for file in files]
+    alone = [_needs_of(file, tree, settings, ignored_variables.get(file.folder, {})) for file in files]
     stacks = share_networks([one.stack for one in alone])
     conflicts: dict[str, list[Problem]] = {}
     for name, problem in conflicts_between(stacks):
@@ -153,10 +155,11 @@ class _NoVariables(Mapping[str, str]):
         return 0
 
 
-def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignored_variables: Mapping[str, str]) -> StackNeeds:
+def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignored_variables: Mapping[str, str]) -> StackNeeds:
     """Load a stack as far as possible, so that one missing file doesn't hide its other prerequisites for deployment, and return
     them.
     """
+    files = tree.files(file.folder)
     assert files.packer is not None
     looked_up = _NoVariables()
     try:
@@ -172,6 +175,7 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         )
         return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), file.paths, errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
+    builds = source_builds_in(loaded) if loaded.around.source_builds else builds_in(loaded.document)
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
     stack = LoadedStack(
@@ -180,11 +184,16 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         (),
         file.path,
         (),
+        builds,
         env_file_format=loaded.around.env_file_format,
         dialect=loaded.around.dialect,
         defaults=loaded.around.defaults,
         keeps_failures=loaded.around.keeps_failures,
+        source_builds=loaded.around.source_builds and bool(builds),
     )
+    build_errors = _build_errors(stack, tree)
+    if stack.source_builds:
+        looked_up.names.update(_arguments_without_values(loaded.document))
     unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     lost = (looked_up.names & ignored_variables.keys()) - loaded.environment.origins.keys() - _NOT_NEEDED
     return StackNeeds(
@@ -198,8 +207,28 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         env_files=tuple(_from_root(file, name) for error, name in missing.items() if ".env_file" in error.key),
         volumes=_seeded_volumes(file, spec),
         images=_built_images(spec, loaded.document),
-        errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),
+        build_errors=build_errors,
+        errors=(
+            *(error for error in errors if error not in unset and error not in missing),
+            *stack.unsupported_keys(),
+            *(build_errors if stack.source_builds else ()),
+        ),
     )
+
+
+def _build_errors(stack: LoadedStack, tree: SourceTree) -> tuple[Problem, ...]:
+    if not stack.builds:
+        return ()
+    try:
+        with_recipes(stack, tree, "")
+    except SpecErrors as error:
+        return error.problems
+    return ()
+
+
+def _arguments_without_values(document: StackDocument) -> Iterator[str]:
+    for build in builds_in(document).values():
+        yield from (name for name, value in build.args.items() if value is None)
 
 
 def _built_images(spec: StackSpec, document: StackDocument) -> tuple[BuiltImage, ...]:

@@ -187,6 +187,8 @@ def _stack_lines(stacks: Iterable[StackNeeds], dialects: Mapping[str, DialectCho
         lines += [
             f"  error: {error.position}: {error.message}" + (f" ({error.hint})" if error.hint else "") for error in one.errors
         ]
+        if not one.stack.source_builds:
+            lines += [f"  builds are off: {error.message}" for error in one.build_errors]
         lines += [f"  differs from the checkout: {difference}" for difference in one.differences]
         yield f"{one.spec.name} ({', '.join(one.paths)}){'' if lines else ': ready'}"
         choice = dialects[one.file]
@@ -218,6 +220,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
     variables_title, encryptions = variable_step(folder, stacks)
     files = sorted({path for one in stacks for path in one.files}.difference(env_files_to_commit(stacks)))
     secret_files = {path for one in stacks for path in one.secret_files}
+    has_builds = any(stack.stack.source_builds for stack in stacks)
     git = f"git -C {shlex.quote(str(folder))}"
     steps = {
         "Allow the stacks this access to the nodes. The value `host` allows everything, so check which stacks need it.": (
@@ -237,19 +240,28 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
         ],
         _BUILD: [command for stack in stacks for command in _build_commands(folder, stack)],
         _COPY_DATA: [_copy_command(folder, volume) for one in stacks for volume in one.volumes],
-        "Check, commit and push, then deploy.": [
+        "Check, commit and push.": [
             f"stackd validate --git -f {shown('.')}",
             f"{git} add .stackd.yaml",
-            "stackd source add NAME --git URL",
+            f"{git} commit -m 'Deploy with stackd'",
+            f"{git} push",
+        ],
+        _DEPLOY_WITH_BUILDS if has_builds else "Deploy.": [
+            f"stackd source add NAME --git URL{' --builder NODE' if has_builds else ''}",
+            "stackd sync NAME --wait",
         ],
     }
     return ((title, commands) for title, commands in steps.items() if commands)
 
 
 _BUILD = """\
-Build these images and push them, unless a pipeline does that. `git push` builds nothing, so after each change of their
-# code, repeat this and run `stackd restart STACK`. That can't be rolled back, and runs no migration. For both, write
-# `image: NAME:TAG`, give each build a new tag, and commit it with `stackd image set`."""
+Build these images and push them, unless a pipeline does that. Builds are off for their stacks, so after each change of their
+# code, repeat this and run `stackd restart STACK`. That can't be rolled back, and runs no migration. For both, set
+# `build: true` in .stackd.yaml, or give each build a new tag and commit it with `stackd image set`."""
+
+_DEPLOY_WITH_BUILDS = """\
+Deploy. NODE is a node with Docker, from `stackd node ls`. It builds the images after each push. To build with your own Docker
+# instead, omit --builder, and after each push run `stackd sync NAME --build --wait` in the repository."""
 
 _COPY_DATA = """\
 To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.
@@ -261,7 +273,7 @@ def _build_commands(folder: Path, stack: StackNeeds) -> Iterator[str]:
     from stackd.images.logins import registry_of
     from stackd.images.reference import DEFAULT_REGISTRY
 
-    if not stack.images:
+    if not stack.images or stack.stack.source_builds:
         return
     files = (word for path in stack.paths for word in ("-f", str(folder / path)))
     yield shlex.join(("docker", "compose", *files, "-p", stack.spec.name, "build"))

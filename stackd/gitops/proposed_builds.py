@@ -1,0 +1,40 @@
+"""Decides for which stacks `stackd import repo` turns builds on."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from stackd.base.errors import StackdError
+from stackd.gitops.reader import StackReader
+from stackd.gitops.settings import DeployRules, SourceSettings
+from stackd.gitops.snapshot import SourceTree
+from stackd.gitops.stack_needs import StackNeeds, needs_of_stacks
+from stackd.spec.load_context import SWARM_DIALECT
+
+
+def with_builds(settings: SourceSettings, tree: SourceTree, root_name: str) -> SourceSettings:
+    """Return proposed settings with `build: true` if a stack needs that, and with `build: false` for the exceptions."""
+    if not _mentions_builds(tree):
+        return settings
+    building = replace(settings, top=replace(settings.top, builds=True))
+    files = StackReader({}, settings=settings).read(tree, root_name).files
+    stacks = [stack for stack in needs_of_stacks(files, tree, building, {}) if stack.stack.builds]
+    exceptions = [stack.spec.name for stack in stacks if stack.build_errors or _has_pipeline(stack)]
+    if len(exceptions) == len(stacks):
+        return settings
+    rules = {name: replace(settings.stacks.get(name, DeployRules()), builds=False) for name in exceptions}
+    return replace(building, stacks={**settings.stacks, **rules})
+
+
+def _mentions_builds(tree: SourceTree) -> bool:
+    for path in tree.paths():
+        with suppress(StackdError):
+            if b"build" in tree.files("").text(path):
+                return True
+    return False
+
+
+def _has_pipeline(stack: StackNeeds) -> bool:
+    """Return True for a Swarm stack whose images are in a registry. Swarm never builds, so something else does."""
+    return stack.stack.dialect == SWARM_DIALECT and all("/" in image.name for image in stack.images)
