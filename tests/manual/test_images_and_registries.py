@@ -3,7 +3,7 @@ import pytest
 from tests.manual.machines import task_ids
 from tests.manual.pages import Page
 from tests.manual.reader import reader_of, serving
-from tests.manual.surroundings import admin_tools, builder, certificate, one_service, registry, service
+from tests.manual.surroundings import admin_tools, builder, certificate, clone, one_service, push, registry, service
 from tests.support.servers.docker_registry import USER
 
 PAGE = Page("guides/images-and-registries.md")
@@ -76,3 +76,30 @@ def test_images_are_built_and_pushed_to_the_cluster(tmp_path):
         before = task_ids(user, "shop_web")
         user.follow(PAGE["Build images", 1])
         assert task_ids(user, "shop_web") == before
+
+
+@PAGE.followed("Build from git", "Build with your own Docker", "Rebuild for a patched base image")
+@pytest.mark.needs("docker", "registry")
+def test_a_commit_is_built_with_the_users_docker_and_again_for_a_patched_base_image(tmp_path):
+    def publish_base(text):
+        user.write("base/Dockerfile", f"FROM busybox\nCMD {serving(text)}\n")
+        user.type("docker build -qt 127.0.0.1:5000/base ~/base; docker push -q 127.0.0.1:5000/base")
+        user.type("docker rmi 127.0.0.1:5000/base")
+
+    with reader_of(tmp_path, environment={}) as user, builder(user), registry(user, ":5000"):
+        publish_base("first")
+        clone(user)
+        user.write("ops/.stackd.yaml", PAGE["Build from git"])
+        user.write("ops/compose.yaml", PAGE["Build from git", 1])
+        user.write("ops/Dockerfile", "FROM 127.0.0.1:5000/base\nCOPY code /code\n")
+        user.write("ops/code", "committed")
+        push(user)
+        user.type("stackd source add main --git ~/git/ops.git --detach")
+        user.write("ops/code", "uncommitted")
+        user.follow(PAGE["Build with your own Docker"])
+        assert user.type("stackd exec shop_worker cat /code").strip() == "committed"
+        publish_base("patched")
+        user.follow(PAGE["Rebuild for a patched base image"])
+        assert user.get("127.0.0.1:8080") == "patched"
+        user.type("stackd rollback shop --yes")
+        assert user.get("127.0.0.1:8080") == "first"
