@@ -20,7 +20,7 @@ def has_commit(top: Path, commit: str) -> bool:
 
 @contextmanager
 def open_commit(top: Path, commit: str) -> Iterator[tuple[GitTree, BlobReader]]:
-    """Yield the files of a commit and their reader. A commit that somebody else has pushed is fetched. Raises NotFound."""
+    """Yield the files of a commit and their reader. A commit that another user has pushed is fetched. Raises NotFound."""
     if not has_commit(top, commit):
         git_lines(top, "fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--end-of-options", "origin", commit)
     if not has_commit(top, commit):

@@ -1,4 +1,4 @@
-"""What a git source builds an image from, and the names that such images get (design/074). No I/O."""
+"""The options of a git source's builds, and the names of their images (design/074). No I/O."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ class BuildsRequest(Message, frozen=True, kw_only=True):
 
 
 class BuildOrder(Message, frozen=True, kw_only=True):
-    """What to build for `services`. `context` and `dockerfile` are paths from the top of `commit`."""
+    """The description of one build for `services`. `context` and `dockerfile` are paths from the top of `commit`."""
 
     build: str
     attempt: int

@@ -28,7 +28,7 @@ def usable_images(source: Source, build: Build, available: Container[str]) -> tu
 
 
 def may_run(source: Source, image: BuiltImage, available: Container[str]) -> bool:
-    """Return True if an image still exists, and came from somebody whom `source` trusts."""
+    """Return True if an image still exists, and came from a sender that `source` trusts."""
     return image.name in available and (image.is_trusted or not source.signers)
 
 
