@@ -65,12 +65,13 @@ def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retr
     (failed,) = [task for task in node.history("broken_web") if task.exit_code == 1]
     assert [task.id for task in after if task.slot != failed.slot] == [task.id for task in before if task.slot != failed.slot]
     assert f"\\_ broken_web.{failed.slot}" in node.cli("service", "ps", "broken_web").out
-    node.eventually(lambda: node.status().sources[0].state == "rolled_back", "the status says so")
+    node.eventually(lambda: node.status().sources[0].standing == "held", "the source waits for a change")
+    assert "rolled back" in node.cli("status").out
 
     assert node.cli("sync").code == 0
     assert [task.id for task in node.tasks("broken_web")] == [task.id for task in after]
     _rename(node, "bad", "good")
-    node.eventually(lambda: node.status().sources[0].state == "converged", "the fixed revision has converged")
+    node.eventually(lambda: node.status().sources[0].standing == "converged", "the fixed revision has converged")
     assert [task.id for task in node.tasks("broken_web")] == [task.id for task in after]
     assert [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server", "work_worker")] == others
 
