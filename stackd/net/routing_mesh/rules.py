@@ -5,6 +5,9 @@ other host, so replies return the same way and the task sees the client's addres
 is local to this host or belongs to the target host.
 
 A new connection from another host is accepted only if it is for a mesh port, or if a NAT rule publishes its port.
+
+The ICMP error for a packet that is too large for the mesh's device must reach its sender, so it doesn't take the connection's
+route. Open connections depend on it when the MTU shrinks.
 """
 
 from __future__ import annotations
@@ -115,6 +118,7 @@ table {TABLE} {{
     }}
     chain sending {{
         type route hook output priority mangle
+        icmp type destination-unreachable icmp code frag-needed accept
         ct mark & 0xff000000 == {_MARKS:#x} meta mark set ct mark
     }}
     chain prerouting {{
