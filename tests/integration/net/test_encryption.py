@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import contextlib
 import json
+import secrets
+import select
+import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from stackd.engine.state.network_keys import KEY, NEXT, READY, ROUND
+from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.net.kernel import namespaces
 from tests.support.hosts import overlay_host
-from tests.support.hosts.namespaces import Host, network_of_hosts
+from tests.support.hosts.namespaces import NET, Host, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net", "wireguard")
+
+OFF, CHECKING, SWITCHING, ON = TunnelStage
 
 WORD = "a secret word"
 
@@ -137,3 +145,74 @@ def test_encrypted_network_sends_no_plaintext_and_keeps_connections_through_a_ke
         for process in running:
             process.kill()
             process.wait()
+
+
+class TwoHosts:
+    """Two hosts with one task each, whose updates the test writes."""
+
+    def __init__(self, stack: contextlib.ExitStack, hosts: list[Host], directory: Path) -> None:
+        self.addresses = [host.address for host in hosts]
+        self._processes = []
+        for host in hosts:
+            command = (
+                *host.enter,
+                sys.executable,
+                overlay_host.__file__,
+                str(directory / host.namespace),
+                str(host.number + 1),
+            )
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            self._processes.append(stack.enter_context(process))
+        first = [process.stdout.readline().split() for process in self._processes]
+        self._keys = [key_in(features, KEY) for features in first]
+        self._sockets = []
+        for features in first:
+            udp = namespaces.inside(f"/proc/{features[0]}/ns/net", lambda: socket.socket(type=socket.SOCK_DGRAM))
+            udp.bind(("", 5000))
+            self._sockets.append(stack.enter_context(udp))
+
+    def update(self, *stages: TunnelStage) -> None:
+        """Send each host the current addresses, and its stage."""
+        peers = [(address, key, "") for address, key in zip(self.addresses, self._keys, strict=True)]
+        for process, stage in zip(self._processes, stages, strict=True):
+            print(json.dumps((peers, 0, stage)), file=process.stdin, flush=True)
+        assert all(process.stdout.readline().startswith("ready") for process in self._processes)
+
+    def delivers(self, sender: int, seconds: float = 20) -> bool:
+        """Return True if a datagram from the task of host `sender` reaches the other task in time."""
+        receiver = self._sockets[1 - sender]
+        token = secrets.token_bytes()
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            self._sockets[sender].sendto(token, (f"10.9.0.{2 - sender}", 5000))
+            while select.select([receiver], [], [], 0.1)[0]:
+                if receiver.recv(99) == token:
+                    return True
+        return False
+
+
+@pytest.fixture
+def pair(hosts: list[Host], tmp_path: Path) -> Iterator[TwoHosts]:
+    with contextlib.ExitStack() as stack:
+        yield TwoHosts(stack, hosts, tmp_path)
+
+
+def test_hosts_in_neighbouring_stages_reach_each_other_and_the_last_stage_refuses_clear_text(pair: TwoHosts) -> None:
+    for stages in ((CHECKING, SWITCHING), (SWITCHING, ON)):
+        pair.update(*stages)
+        assert pair.delivers(0)
+        assert pair.delivers(1)
+    pair.update(CHECKING, ON)
+    assert pair.delivers(1)
+    assert not pair.delivers(0, seconds=0.5)
+
+
+def test_encrypted_network_follows_the_new_address_of_a_host(hosts: list[Host], pair: TwoHosts) -> None:
+    pair.update(OFF, OFF)
+    assert pair.delivers(0)
+    hosts[1].run("ip", "address", "del", f"{hosts[1].address}/24", "dev", "eth0")
+    pair.addresses[1] = f"{NET}.77"
+    hosts[1].run("ip", "address", "add", f"{pair.addresses[1]}/24", "dev", "eth0")
+    pair.update(OFF, OFF)
+    assert pair.delivers(0)
+    assert pair.delivers(1)
