@@ -8,6 +8,9 @@ from tests.vm.lab import commands_in, run_in_task, service_on
 
 PORTS = {"node1": 8041, "node2": 8042}
 FETCH = "timeout 20 wget -q -O-"
+COUNT_CLEAR_TEXT = """add table inet clear_text
+add chain inet clear_text arriving { type filter hook prerouting priority raw; }
+add rule inet clear_text arriving udp dport 2377 iifname != "sdwg*" counter"""
 
 
 @pytest.fixture(scope="module")
@@ -70,6 +73,47 @@ def test_encrypted_network_goes_through_kernel_wireguard(guests, assert_every_pa
     download = f"{FETCH} 'http://encrypted-{worker.name}/cgi-bin/run?head+-c+500000+/dev/zero' | wc -c"
     assert run_in_task(manager.address, PORTS[manager.name], download) == "500000"
     assert received_bytes() - before > 500_000
+
+
+def test_encrypting_all_traffic_moves_every_path_into_kernel_wireguard(lab, guests, assert_every_path_works):
+    manager, worker = guests
+
+    def received_bytes():
+        return int(manager.run("wg show all transfer").split()[2])
+
+    def task_ids():
+        return [lab.running_task(f"net_{guest.name}")["id"] for guest in guests]
+
+    assert_every_path_works()
+    tasks = task_ids()
+    try:
+        manager.run("stackd cluster update --encrypt-traffic")
+        for guest in guests:
+            assert "240.83.0." in guest.run("ip -brief address show type wireguard")
+            guest.run(f"nft '{COUNT_CLEAR_TEXT}'")
+        assert_every_path_works()
+
+        before = received_bytes()
+        download = f"{FETCH} 'http://plain-{worker.name}/cgi-bin/run?head+-c+500000+/dev/zero' | wc -c"
+        assert run_in_task(manager.address, PORTS[manager.name], download) == "500000"
+        assert received_bytes() - before > 500_000, "the plain network"
+        before = received_bytes()
+        assert len(run_in_task(manager.address, PORTS[worker.name], "yes | head -c 500000")) > 499_000
+        assert received_bytes() - before > 500_000, "the routing mesh"
+
+        worker.run("systemctl stop stackd")
+        assert run_in_task(manager.address, PORTS[worker.name], "hostname") == f"on-{worker.name}"
+        worker.run("systemctl start stackd")
+        assert_every_path_works()
+        for guest in guests:
+            assert "packets 0 " in guest.run("nft list table inet clear_text")
+    finally:
+        worker.run("systemctl start stackd")
+        manager.run("stackd cluster update --no-encrypt-traffic")
+    assert_every_path_works()
+    for guest in guests:
+        assert "packets 0 " not in guest.run("nft list table inet clear_text; nft delete table inet clear_text")
+    assert task_ids() == tasks
 
 
 def test_firewalld_started_later_and_reloaded_breaks_no_path(guests, assert_every_path_works):
