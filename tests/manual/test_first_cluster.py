@@ -13,7 +13,7 @@ PAGE = Page("getting-started/first-cluster.md")
 CONCEPTS = Page("getting-started/concepts.md")
 
 
-@pytest.mark.needs("git")
+@pytest.mark.needs("git", "wireguard")
 @PAGE.followed()
 def test_three_hosts_become_a_cluster_that_survives_a_drain_and_follows_git(tmp_path):
     with operator_of(tmp_path, 3, managers=0) as user:

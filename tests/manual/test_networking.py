@@ -48,7 +48,7 @@ def test_services_are_reached_by_name_and_through_published_ports(tmp_path):
         assert 8081 in open_ports("127.0.0.1", own)
 
 
-@PAGE.followed("Isolate services", "Share a network between stacks", "Encrypted networks")
+@PAGE.followed("Isolate services", "Share a network between stacks", "Encrypt all traffic", "Encrypted networks")
 @pytest.mark.needs("wireguard")
 def test_networks_isolate_connect_and_encrypt(tmp_path):
     with reader_of(tmp_path, 2, environment={}) as user:
@@ -58,8 +58,8 @@ def test_networks_isolate_connect_and_encrypt(tmp_path):
         user.follow(PAGE["Share a network between stacks"])
         for name in ("shop", "blog"):
             user.write(f"stacks/{name}.yaml", PAGE["Share a network between stacks", 1])
-        user.follow(PAGE["Encrypted networks"])
-        stack = PAGE["Encrypted networks", 1].yaml
+        user.follow(PAGE["Encrypt all traffic"])
+        stack = PAGE["Encrypted networks"].yaml
         db = stack["services"]["db"]
         for name, node in (("db", "node1"), ("client", "node2")):
             stack["services"][name] = db | {"deploy": {"placement": {"constraints": [f"node.hostname == {node}"]}}}
@@ -76,6 +76,11 @@ def test_networks_isolate_connect_and_encrypt(tmp_path):
         user.type("stackd exec safe_client wget -qO /dev/null http://db/big")
         device = WireGuard(user.manager.data / "process").device
         assert int(user.type(f"wg show {device} transfer").split()[-1]) > 1_000_000
+
+        assert "Encryption: on" in " ".join(user.follow(PAGE["Encrypt all traffic", 1]).split())
+        assert reaches(user, "safe_client", "db")
+        assert "Encryption: off" in " ".join(user.type(PAGE.quoted("stackd cluster update --no-encrypt")).split())
+        assert reaches(user, "safe_client", "db")
 
 
 @PAGE.followed("Attach a standalone container")
