@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
 
-from stackd.util.imports import IMPORT_LOCK
+from stackd.util.imports import IMPORT_LOCK, defer_package_init
 
 REQUEST, ACK, DUMP = 0x1, 0x5, 0x301
 CREATE, CREATE_NEW, CREATE_OR_REPLACE, APPEND = 0x405, 0x605, 0x505, 0xC05
@@ -89,6 +89,7 @@ def _message_types() -> dict[str, tuple[int, Any]]:
     """
     with IMPORT_LOCK:
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
+        defer_package_init("pyroute2")  # it imports all of the library, which takes 8 MiB more than the message classes
         from pyroute2.netlink import rtnl
         from pyroute2.netlink.nfnetlink import nfctsocket, nfgen_msg, nftsocket
         from pyroute2.netlink.rtnl.fibmsg import fibmsg
