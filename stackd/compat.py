@@ -11,7 +11,7 @@ import pkgutil
 import sys
 from collections.abc import Sequence
 from functools import partial
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 from types import ModuleType
 from typing import Any
@@ -178,6 +178,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "stackd.spec.merge": {"unsaid": "field_default"},
     "stackd.spec.merge_tags": {"taken_away": "tagged_paths", "without": "remove_path"},
     "stackd.spec.mounts": {"stays_on_its_node": "is_node_local"},
+    "stackd.spec.load": {"MAX_PURE_CHARACTERS": "stackd.spec.yaml_events:MAX_PURE_CHARACTERS"},
     "stackd.spec.paste_artifacts": {"pasted": "find_pasted_line", "numbered": "has_line_number"},
     "stackd.spec.path_problems": {"PlacedProblems": "PathProblems"},
     "stackd.spec.proxy_labels": {"Labelled": "LabelRoutes"},
@@ -218,11 +219,15 @@ class _AliasFinder:
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name in MOVED_MODULES:
             return ModuleSpec(name, _MovedModuleLoader())  # type: ignore[arg-type]  # load_module is obsolete
-        if (name in RENAMED or name in NOW_PACKAGES) and (spec := PathFinder.find_spec(name, path)):
+        if (name in RENAMED or name in NOW_PACKAGES) and (spec := self._find_with_others(name, path)):
             # The loader runs the module's code in the object that `create_module` returns.
             spec.loader.create_module = lambda spec: _with_former_names(spec.name)  # type: ignore[union-attr, method-assign]
             return spec
         return None
+
+    def _find_with_others(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
+        specs = (finder.find_spec(name, path) for finder in sys.meta_path if finder is not self)
+        return next(filter(None, specs), None)
 
 
 class _MovedModuleLoader:

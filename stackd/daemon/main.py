@@ -41,6 +41,7 @@ from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.local_tasks import LocalTaskHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
+from stackd.daemon.packages import DAEMON_PACKAGES
 from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
 from stackd.daemon.state.data_dir import DataDir, NodeMode
@@ -48,7 +49,7 @@ from stackd.daemon.systemd_watchdog import feed_watchdog
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
-from stackd.util import oom_score
+from stackd.util import oom_score, pinned_code
 from stackd.util.imports import import_in_thread
 
 if TYPE_CHECKING:
@@ -274,6 +275,7 @@ async def _run_stop_tasks(options: UpOptions) -> list[StopTasksProgress]:
 def run_node(options: UpOptions, observer: Observer | None) -> int:
     """Run a node in the foreground until it is stopped. This is the implementation of `stackd.daemon.run_up`."""
     _set_up_process(options)
+    pinned_code.pin(DAEMON_PACKAGES)
     return asyncio.run(_run(options, observer))
 
 

@@ -14,7 +14,6 @@ from stackd.gitops.snapshot import StacksOf
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.routing.labels import routing_in
 from stackd.spec.stack import PublishMode, ServiceSettings, TaskSpec
 
 SHARED = "environment.shared"
@@ -56,6 +55,8 @@ class Claim(NamedTuple):
 
 def claims_of(service: str, task: TaskSpec, settings: ServiceSettings) -> Iterator[Claim]:
     """Yield the claims of the service with the full name `service`."""
+    from stackd.spec.routing.labels import routing_in  # lazy import: a manager without sources reads no labels
+
     yield from (Claim(ClaimKind.HOST, one.host, "x-stackd.route", one.path) for one in settings.routes)
     for key, labels in (("deploy.labels", settings.labels), ("labels", task.container.labels)):
         routes = (one.route for one in routing_in(dict(labels)).routers if one.route.host)

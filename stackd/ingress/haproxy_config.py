@@ -22,6 +22,7 @@ from stackd.engine.state.values import IngressSettings
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
+from stackd.util.pinned_code import read_installed
 
 BACKENDS = 400
 """Number of empty backends declared in haproxy.cfg, so that routes can be added without a reload. Each service port with an
@@ -68,7 +69,7 @@ MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TARGET_MAP, TRUSTED_MAP, RO
 
 CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
 
-SCRIPTS = {name: Path(__file__).with_name(name).read_text("utf-8") for name in ("rules.lua", "waiting.lua")}
+SCRIPTS = {name: read_installed(Path(__file__).with_name(name)).decode() for name in ("rules.lua", "waiting.lua")}
 
 SOCKET = "proxy.sock"
 CHROOT = "empty"

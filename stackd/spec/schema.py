@@ -10,6 +10,10 @@ The schemas are committed in `schemas/`, where editors fetch them, and `setup.py
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING, cast
+
+if TYPE_CHECKING:
+    from importlib.abc import FileLoader
 
 
 def schema_text(of: str = "stack") -> str:
@@ -18,5 +22,8 @@ def schema_text(of: str = "stack") -> str:
         from stackd.spec.cluster_file.schema import cluster_schema_text  # lazy import: most commands don't need its keys
 
         return cluster_schema_text()
-    installed = Path(__file__).resolve().with_name(f"{of}.schema.json")
-    return (installed if installed.exists() else installed.parents[2] / "schemas" / installed.name).read_text("utf-8")
+    installed = Path(__file__).with_name(f"{of}.schema.json")
+    try:
+        return cast("FileLoader", __spec__.loader).get_data(str(installed)).decode()  # in a daemon, the pinned file
+    except FileNotFoundError:
+        return (installed.resolve().parents[2] / "schemas" / installed.name).read_text("utf-8")

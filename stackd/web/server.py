@@ -6,7 +6,7 @@ import mimetypes
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import aclosing, asynccontextmanager
-from importlib.resources import files
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -22,6 +22,7 @@ from stackd.base.errors import StackdError
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import serve_tcp
+from stackd.util.pinned_code import installed_files, read_installed
 from stackd.web.actions import ACTIONS, ActionParams, action_call, plan_action
 from stackd.web.cluster_client import Connect, ThreadedClusterClient
 from stackd.web.compression import compress_response
@@ -256,14 +257,8 @@ async def serve_dashboard(
 
 def load_static_files() -> dict[str, bytes]:
     """Load the dashboard's static files, by relative path. Only these files can be served."""
-    root = files("stackd.web") / "page"
-    found: dict[str, bytes] = {}
-    for one in root.iterdir():
-        if one.is_file():
-            found[one.name] = one.read_bytes()
-        else:
-            found |= {f"{one.name}/{inner.name}": inner.read_bytes() for inner in one.iterdir()}
-    return found
+    root = Path(__file__).with_name("page")
+    return {path.relative_to(root).as_posix(): read_installed(path) for path in installed_files(root)}
 
 
 def _response(body: bytes, kind: str, status: int = 200) -> Response:

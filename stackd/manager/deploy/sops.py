@@ -11,7 +11,7 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -25,12 +25,12 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.variable_values import VariableValues
 from stackd.security.keys import Purpose
-from stackd.security.sops.env_warnings import env_file_warnings
-from stackd.security.sops.file import EncryptedFile
-from stackd.security.sops.secret_value import secret_value
 from stackd.spec.encrypted import split_key
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
+
+if TYPE_CHECKING:
+    from stackd.security.sops.file import EncryptedFile
 
 CACHE_SIZE = 4096
 """Maximum number of cached SOPS secrets, which are kept re-encrypted with the cluster's key. Decrypting a SOPS file takes about
@@ -105,6 +105,9 @@ class SopsDecryptor:
         """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the usable age
         keys have changed.
         """
+        from stackd.security.sops.file import EncryptedFile  # lazy import: few clusters use SOPS
+        from stackd.security.sops.secret_value import secret_value
+
         keys = who.keys_in(self._view())
         key_parts = (path, value, *(key.recipient for key in keys))
         name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + encrypted).digest()
@@ -132,6 +135,8 @@ def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[Stac
     """Yield the likely mistakes in the encrypted env files of `stacks`, which clients can't check. `decrypted` are the same
     stacks after decryption.
     """
+    from stackd.security.sops.env_warnings import env_file_warnings
+
     for stack, plain in zip(stacks, decrypted, strict=True):
         used = {
             name

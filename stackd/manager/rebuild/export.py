@@ -15,7 +15,6 @@ from stackd.gitops.remote import repository_of
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.sources.cluster_file.describe import describe_cluster, describe_labels
-from stackd.security.sops.file import encrypt
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SOURCES, entries_in
 from stackd.spec.cluster_file.write import write_cluster_file
 
@@ -25,6 +24,8 @@ _ACCESS_KEYS = ("git", "ssh_key", "known_hosts", "token", "username", "ca")
 
 def export_files(view: View, sealer: BlobSealer, others: Sequence[str], repositories: Sequence[str] = ()) -> dict[str, bytes]:
     """Return the cluster file and its secrets, encrypted for the recovery key and `others`."""
+    from stackd.security.sops.file import encrypt  # lazy import: few clusters use SOPS
+
     text, secrets = write_cluster_file(exported_entries(view, sealer, repositories))
     recipients = list(dict.fromkeys((*(key.recipient for key in declaration(view).recovery_keys[-1:]), *others)))
     if secrets and not recipients:

@@ -23,7 +23,6 @@ from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
-from stackd.security.sops.cluster_secrets import open_cluster_file
 from stackd.spec.build_recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
@@ -63,6 +62,8 @@ def _gap(kind: GapKind, subject: str, why: str, fix: str) -> GapView:
 
 def _file_gaps(live: View, snapshots: Snapshots, entries: Entries, sealer: BlobSealer) -> Iterator[GapView]:
     """Yield what is wrong with the cluster file as a whole, and with the entry of its own source."""
+    from stackd.security.sops.cluster_secrets import open_cluster_file  # lazy import: few clusters use SOPS
+
     keys = declaration(live).recovery_keys
     if (source := managing_source(live)) is None:
         if not keys:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.metadata import distribution
 
 import pytest
+from packaging.requirements import Requirement
+
+from stackd.daemon.packages import DAEMON_PACKAGES
 
 WORKER = """
 import sys
@@ -38,7 +42,17 @@ MANAGER_ONLY = {
     "stackd.spec.validation",
     "stackd.web",
 }
-UNUSED_LIBRARIES = {"jsonschema", "jwt", "prometheus_client", "rich"}
+UNUSED_LIBRARIES = {"jsonschema", "jwt", "prometheus_client", "pyroute2.iproute", "pyroute2.ndb", "rich"}
+UNUSED_FEATURES = {
+    "ruamel.yaml",
+    "stackd.cli.wait.verdict",
+    "stackd.docker_api.services",
+    "stackd.security.sops.file",
+    "stackd.spec.assemble",
+    "stackd.spec.resolve.stack",
+    "stackd.spec.routing.traefik",
+    "stackd.web.server",
+}
 
 
 @pytest.mark.parametrize(
@@ -56,9 +70,21 @@ def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, oth
     assert (MANAGER_ONLY | UNUSED_LIBRARIES | other_executor).intersection(loaded) == set()
 
 
-def test_manager_imports_the_dashboard_and_the_docker_api_only_for_a_request() -> None:
+def test_manager_imports_optional_features_only_when_they_are_used() -> None:
     more = "import stackd.daemon.roles.manager; assert 'html' not in sys.modules"  # an old pyroute2 imports it later
     program = WORKER.format(executor="process", more=more)
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert "stackd.manager.manager" in loaded
-    assert {"stackd.docker_api.services", "stackd.web.server", *UNUSED_LIBRARIES}.intersection(loaded) == set()
+    assert (UNUSED_FEATURES | UNUSED_LIBRARIES).intersection(loaded) == set()
+
+
+def test_every_dependency_of_the_daemon_is_pinned_against_upgrades() -> None:
+    unused = {"cffi", "click", "rich", "segno"}  # cffi's extension is imported at the start, and only commands use the others
+    names = ["stackd"]
+    for name in names:
+        for required in map(Requirement, distribution(name).requires or ()):
+            if required.name not in (*unused, *names) and (not required.marker or required.marker.evaluate({"extra": ""})):
+                names.append(required.name)
+    files = (file for name in names[1:] for file in distribution(name).files or () if file.suffix in (".py", ".so"))
+    packages = {file.parts[0].partition(".")[0] for file in files}
+    assert set(filter(str.isidentifier, packages)) - {*DAEMON_PACKAGES, "setup"} == set()  # one wheel ships its setup.py

@@ -13,9 +13,11 @@ import platform
 import select
 import time
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_config import START_GATE_DIR, START_GATE_PATH, Body, FileMount
+from stackd.util.pinned_code import installed_files, read_installed
 
 ARRIVAL_SECONDS = 30.0
 """Timeout for a started container to reach the point where stackd's entrypoint wrapper waits for permission to run the program.
@@ -33,12 +35,13 @@ program.
 """
 
 
+@cache
 def gate_binary() -> Path | None:
     """Return the path of the entrypoint wrapper that delays a container's program until its networks are ready, built for this
     host's architecture, or None if there is none.
     """
     path = _PROGRAMS / f"enter-{platform.machine()}"
-    return path if path.exists() else None
+    return path if path in installed_files(_PROGRAMS) else None
 
 
 def create_gate(directory: Path) -> FileMount:
@@ -51,7 +54,7 @@ def create_gate(directory: Path) -> FileMount:
     directory.mkdir(mode=0o755, exist_ok=True)
     directory.chmod(0o755)  # the container may run as any user
     enter = directory / Path(START_GATE_PATH).name
-    enter.write_bytes(source.read_bytes())
+    enter.write_bytes(read_installed(source))
     enter.chmod(0o755)
     for name, mode in ((_OPEN, 0o644), (_REFUSED, 0o622)):
         if not (directory / name).exists():

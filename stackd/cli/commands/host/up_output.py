@@ -15,9 +15,6 @@ from stackd import __version__
 from stackd.api.control.service import WATCH, ListRequest
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.wait.progress import PlainProgress
-from stackd.cli.wait.results import verdicts
-from stackd.cli.wait.verdict import RolloutExpectation, canary_phases, progress_lines
 
 
 class DaemonProgressPrinter:
@@ -63,6 +60,10 @@ class DaemonProgressPrinter:
             self._watcher.join(timeout=2)
 
     def _watch(self, client: Daemon) -> None:
+        from stackd.cli.wait.progress import PlainProgress  # lazy imports: `stackd daemon` prints no progress
+        from stackd.cli.wait.results import verdicts
+        from stackd.cli.wait.verdict import RolloutExpectation, canary_phases, progress_lines
+
         lines = PlainProgress()
         try:
             for snapshot in client.stream(WATCH, ListRequest()):

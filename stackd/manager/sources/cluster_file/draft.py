@@ -34,7 +34,6 @@ from stackd.manager.sources.cluster_file.drift import check_token_stays, kept_en
 from stackd.manager.sources.cluster_file.merge import EntryMerger
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.views.cluster_file import drift_hint
-from stackd.security.sops.cluster_secrets import open_cluster_file, recipients_by_file
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, ENVIRONMENTS, NODES, SECTIONS, Entries, entries_in, key_of, split_path
 from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.cluster_file.write import differences
@@ -70,6 +69,8 @@ class _Trial:
 
 class _Drafter:
     def __init__(self, state: Store, sealer: BlobSealer, source: Source, commit: str, file: ClusterFile) -> None:
+        from stackd.security.sops.cluster_secrets import open_cluster_file  # lazy import: few clusters use SOPS
+
         self._state = state
         self._sealer = sealer
         self._source = source
@@ -210,6 +211,8 @@ def _applied(state: Store, source: str, commit: str, file: ClusterFile, stage: S
 
 def _check_result(view: View, file: ClusterFile, dropped: Entries, kept: Entries) -> None:
     """Raise SpecErrors if a setting is left without what it names, or if a stack could read a secret."""
+    from stackd.security.sops.cluster_secrets import recipients_by_file  # lazy import: few clusters use SOPS
+
     cluster = view.cluster
     assert cluster is not None
     stored = stored_entries(view)

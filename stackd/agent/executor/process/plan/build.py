@@ -40,6 +40,7 @@ from stackd.engine.state.values import NodeDescription
 from stackd.net.dns.sockets import ADDRESS
 from stackd.net.ports.backend import PortBackend
 from stackd.spec.stack import ContainerSpec, FileRef, LogDriver, Mount, MountType, PublishMode, TaskSpec
+from stackd.util.pinned_code import read_installed
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Docker's default PATH, for images that don't set one."""
@@ -154,7 +155,10 @@ def _init_program() -> FilePlan | None:
     In that case stackd's own init process, which the task's program cannot inspect, is PID 1.
     """
     path = Path(__file__).parents[1] / "init_binaries" / f"init-{os.uname().machine}"
-    return FilePlan("/dev/init", path.read_bytes(), mode=0o755) if path.exists() else None
+    try:
+        return FilePlan("/dev/init", read_installed(path), mode=0o755)
+    except FileNotFoundError:
+        return None
 
 
 def _host_view(context: TaskContext, env: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...], tuple[FilePlan, ...]]:

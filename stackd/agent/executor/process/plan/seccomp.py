@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.errors import TaskFault
+from stackd.util.pinned_code import read_installed
 from stackd.util.syscalls import memfd_create
 
 _PROFILE = Path(__file__).with_name("docker-seccomp.json")
@@ -125,7 +126,7 @@ def compile_seccomp_filter(capabilities: frozenset[str]) -> bytes:
 
 
 def _current_rules() -> Iterator[_Rule]:
-    for rule in msgspec.json.decode(_PROFILE.read_bytes(), type=_Profile).syscalls:
+    for rule in msgspec.json.decode(read_installed(_PROFILE), type=_Profile).syscalls:
         yield msgspec.structs.replace(rule, names=tuple(name for name in rule.names if name != "socket"))
     for family in _SOCKET_FAMILIES:
         yield _Rule(("socket",), "SCMP_ACT_ALLOW", args=(_Argument(0, "SCMP_CMP_EQ", family),))
