@@ -10,6 +10,7 @@ Only the base port is configured, stored or shown; the other two are derived fro
 from __future__ import annotations
 
 from dataclasses import dataclass
+from ipaddress import ip_address
 
 from stackd.base.errors import StackdError
 
@@ -46,6 +47,12 @@ class ManagerAddress:
         address = cls.parse(text)
         return cls(address.host, address.port - 1)
 
+    @classmethod
+    def of_joiners(cls, text: str) -> ManagerAddress:
+        """Return a manager's gRPC address, given its address for joining nodes, whose port is two higher."""
+        host, port = _split(text, str(DEFAULT_PORT + 2))
+        return cls(host, int(port) - 2)
+
     def __str__(self) -> str:
         return self._with_port(self.port)
 
@@ -59,6 +66,19 @@ class ManagerAddress:
 
     def _with_port(self, port: int) -> str:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+
+def ip_version(host: str) -> int:
+    """Return 4 or 6 for an IP address, and 0 for a name."""
+    try:
+        return ip_address(host).version
+    except ValueError:
+        return 0
+
+
+def listens_on(listen_host: str, host: str) -> bool:
+    """Return False if a server on the wildcard `listen_host` doesn't answer at `host`, because their IP versions differ."""
+    return {ip_version(listen_host), ip_version(host)} != {4, 6}
 
 
 def _split(text: str, default_port: str) -> tuple[str, str]:

@@ -20,7 +20,7 @@ from stackd.api.control.sign_ins import CREATE_SIGN_IN, INVITATION_SECONDS, Crea
 from stackd.api.node import INVITE, Invitation, InviteRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
-from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.addresses import ManagerAddress, listens_on
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
@@ -96,7 +96,8 @@ class DashboardListener:
         return _is_loopback(ManagerAddress.parse(self._address).host)
 
     def _names(self) -> tuple[str, ...]:
-        own = (ManagerAddress.parse(self._address).host, *self._node.places())
+        host = ManagerAddress.parse(self._address).host
+        own = sorted((host, *self._node.places()), key=lambda name: not listens_on(host, name))
         return tuple(dict.fromkeys(name for name in own if name not in _WILDCARD_HOSTS))
 
     @asynccontextmanager

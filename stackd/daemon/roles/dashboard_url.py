@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.addresses import ManagerAddress, listens_on
 from stackd.daemon.options import UpOptions
 
 
@@ -18,6 +18,6 @@ def dashboard_url(options: UpOptions, advertise: str, origins: tuple[str, ...] =
     host = address.host
     if host in ("", "0.0.0.0", "::"):
         host = ManagerAddress.parse(advertise).host if advertise else ""
-    if host in ("", "localhost", "::1") or host.startswith("127."):
+    if host in ("", "localhost", "::1") or host.startswith("127.") or not listens_on(address.host, host):
         return ""
     return f"https://{f'[{host}]' if ':' in host else host}:{address.port}/"

@@ -51,15 +51,18 @@ def data_path_name_of(status: NodeStatus) -> str:
 
 def data_path_address_of(status: NodeStatus) -> str:
     """Return the IP address at which a node receives traffic for its tasks from other nodes, or "" if it has none."""
-    return _usable(status.description.data_path_address) or address_of(status)
+    return usable_address(status.description.data_path_address) or address_of(status)
 
 
 def address_of(status: NodeStatus) -> str:
-    """Return the IP address at which other nodes reach a node, or "" if it has none."""
-    return _usable(status.address)
+    """Return the IP address at which other nodes reach a node, or "" if it has none. A leader that advertises a name
+    resolves it itself.
+    """
+    return usable_address(status.address) or usable_address(status.description.data_path_address)
 
 
-def _usable(text: str) -> str:
+def usable_address(text: str) -> str:
+    """Return an IP address in its canonical form, or "" if `text` is none at which another host could be reached."""
     try:
         address = ip_address(text)
     except ValueError:

@@ -10,6 +10,7 @@ from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.manager.views.port_hosts import port_authority
 from stackd.security.internal_ca import is_private_name
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, PublishMode
 
@@ -53,5 +54,4 @@ def _port_urls(view: View, service: Service) -> Iterator[str]:
     ]
     for node, port in found:
         if port.protocol == "tcp" and port.published and (status := view.node_statuses.get(node)) is not None:
-            host = port.host_ip if port.host_ip not in ("", "0.0.0.0", "::") else status.address or "localhost"
-            yield f"http://{f'[{host}]' if ':' in host else host}:{port.published}"
+            yield f"http://{port_authority(status, port)}"

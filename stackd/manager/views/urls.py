@@ -15,6 +15,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
 from stackd.manager.views.overview import overview_of
+from stackd.manager.views.port_hosts import port_authority
 from stackd.manager.views.ports import unserved_ports
 from stackd.spec.stack import Port
 
@@ -62,10 +63,8 @@ def _port_urls(view: View, service: Service) -> Iterator[tuple[str, Port]]:
     if (task := min(tasks, key=lambda one: (one.slot, one.node_id), default=None)) is None:
         return
     node = view.node_statuses.get(task.node_id)
-    address = (node.address if node is not None else "") or "localhost"
     for port in (*(one for one in row.spec.ports if one.published), *view.status_of(task.id).ports):
-        host = address if port.host_ip in ("", "0.0.0.0", "::") else port.host_ip
-        yield f"{_scheme(port)}://{f'[{host}]' if ':' in host else host}:{port.published}", port
+        yield f"{_scheme(port)}://{port_authority(node, port)}", port
 
 
 def _scheme(port: Port) -> str:

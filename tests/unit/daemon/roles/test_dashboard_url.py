@@ -13,6 +13,7 @@ from stackd.daemon.roles.dashboard_url import dashboard_url
         ("127.0.0.1:8443", "", ""),
         ("127.0.0.1:8443", "https://ui.test", "https://ui.test/"),
         ("0.0.0.0:8443", "", "https://192.0.2.1:8443/"),
+        ("[::]:8443", "", ""),
         ("[2001:db8::1]:8443", "", "https://[2001:db8::1]:8443/"),
     ],
 )
