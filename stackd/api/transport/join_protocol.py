@@ -19,12 +19,14 @@ import logging
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import msgspec
 
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
+from stackd.api.transport.address_probes import send_probes
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.security.authority import RootCertificate
@@ -52,6 +54,9 @@ REQUEST_TIMEOUT_SECONDS = 15.0
 
 REDIRECTS_LIMIT = 3
 
+ANSWER_SECONDS = 4.0
+"""Time after which a manager's address counts as unreachable. It allows for two retransmissions."""
+
 _LENGTH_BYTES = 4
 
 
@@ -61,7 +66,8 @@ class RootRequest(msgspec.Struct, frozen=True, kw_only=True, tag="root"):
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
     """Request to join the cluster. `secret` is the second half of the token, and `request` is a certificate signing request
-    (PEM). `address` is where the node can be reached, or "" for its source address. The listener fills in `peer`.
+    (PEM). `address` is the IP address that the node wants for its tasks' traffic, or "" for its source address. It is probed
+    (`address_probes`). The listener fills in `peer`.
     """
 
     secret: str
@@ -130,12 +136,17 @@ class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
     managers: tuple[str, ...]
     peer: str = ""
     data_path_port: int = 0
+    contacted: str = ""
+    """The advertise address of the manager that the node asked first, or "" if it is unknown. `join` fills it in."""
 
 
 class Redirect(msgspec.Struct, frozen=True, kw_only=True, tag="ask"):
-    """A follower's reply that tells a joining node to repeat its request at the leader's `address`."""
+    """A follower's reply that tells a joining node to repeat its request at the leader's `address`. `sender` is the
+    follower's own advertise address.
+    """
 
     address: str
+    sender: str = ""
 
 
 class Denied(msgspec.Struct, frozen=True, kw_only=True, tag="denied"):
@@ -176,8 +187,9 @@ async def serve_joiners(host: str, port: int, material: Callable[[], TlsMaterial
     block. Yield the port. Raises Refused("api.listen.failed").
     """
     listener = _Listener(handler, server_context(material))
+    hosts = ["::", "0.0.0.0"] if host == "::" else [host]  # asyncio binds "::" for IPv6 only, unlike gRPC and Raft
     try:
-        server = await asyncio.start_server(listener.connected, host, port, backlog=CONNECTIONS_LIMIT)
+        server = await asyncio.start_server(listener.connected, hosts, port, backlog=CONNECTIONS_LIMIT)
     except OSError as exc:
         raise Refused(
             "api.listen.failed", f"cannot listen on {host}:{port}: {exc}", hint="check whether another daemon is using the port"
@@ -237,7 +249,10 @@ class _Listener:
                 return await self._handler.renew(request)
             if isinstance(request, OidcLoginRequest):
                 return await self._handler.log_in(msgspec.structs.replace(request, peer=peer))
-            return await self._handler.join(msgspec.structs.replace(request, peer=peer))
+            response = await self._handler.join(msgspec.structs.replace(request, peer=peer))
+            if isinstance(response, JoinResponse) and request.address not in ("", peer):
+                send_probes(response.node_id, (request.address, peer), response.data_path_port)
+            return response
         except StackdError as error:
             log.warning("join request rejected: peer=%s code=%s", peer, error.code)
             return Denied(failure=codec.failure_of(error))
@@ -253,7 +268,28 @@ async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinResp
     Raises Unavailable("api.manager.unreachable"), StackdError("security.root.other") if the manager belongs to another cluster,
     or the manager's error.
     """
-    return await _request_from_leader(address, request, lambda at: _verified_roots(at, token), JoinResponse)
+    redirects: list[Redirect] = []
+    try:
+        response = await _request_from_leader(address, request, partial(_verified_roots, token=token), JoinResponse, redirects)
+    except Unavailable as error:
+        if len(redirects) == 1 and error.code == "api.manager.unreachable":
+            error.hint = (
+                "that is the address which the leader advertises; join at an address of the leader that this host reaches, or "
+                "start the leader's daemon with `--advertise-addr ADDRESS`"
+            )
+        raise
+    leader = next(iter(response.managers), "")
+    return msgspec.structs.replace(response, contacted=redirects[0].sender if redirects else leader)
+
+
+async def manager_answers(address: str, roots: bytes) -> bool:
+    """Return True if a manager of the cluster with these CA `roots` listens for joining nodes at `address`."""
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            await _send_request(address, client_context(roots), AUTHORITY_NAME, RootRequest())
+    except (TimeoutError, StackdError):
+        return False
+    return True
 
 
 async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinResponse:
@@ -278,9 +314,13 @@ def _known(roots: bytes) -> Callable[[str], Awaitable[bytes]]:
 
 
 async def _request_from_leader(
-    address: str, request: AnyJoinRequest, roots_at: Callable[[str], Awaitable[bytes]], expected: type[R]
+    address: str,
+    request: AnyJoinRequest,
+    roots_at: Callable[[str], Awaitable[bytes]],
+    expected: type[R],
+    redirects: list[Redirect] | None = None,
 ) -> R:
-    """Send a request to `address`, follow redirects to the leader, and return its response."""
+    """Send a request to `address`, follow redirects to the leader, and return its response. They are added to `redirects`."""
     for _ in range(REDIRECTS_LIMIT):
         response = await _send_request(address, client_context(await roots_at(address)), AUTHORITY_NAME, request)
         if isinstance(response, expected):
@@ -288,6 +328,8 @@ async def _request_from_leader(
         match response:
             case Redirect():
                 address = response.address
+                if redirects is not None:
+                    redirects.append(response)
             case Denied():
                 raise codec.error_of(response.failure)
             case _:

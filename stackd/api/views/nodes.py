@@ -59,3 +59,5 @@ class NodeView(View, frozen=True, kw_only=True):
     """The running migrations that keep tasks on the drained node."""
     awaited_members: tuple[str, ...] = ()
     """The missing members for which others stay on it."""
+    traffic_address: str = ""
+    """The IP address at which other nodes reach its tasks."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from stackd.api.cluster import JoinTokenResponse
 from stackd.api.node import LocalNodeView
 from stackd.api.transport.addresses import ManagerAddress
@@ -20,7 +22,6 @@ _STATES = {
     "worker": "worker",
     "manager": "manager",
 }
-_JOIN_PORT_OFFSET = 2
 
 
 def format_settings(info: ClusterInfoView) -> str:
@@ -174,8 +175,7 @@ def join_address(response: JoinTokenResponse) -> str:
     """
     if not response.addresses:
         return ""
-    joiners = ManagerAddress.parse(response.addresses[0])
-    return str(ManagerAddress(joiners.host, joiners.port - _JOIN_PORT_OFFSET))
+    return shlex.quote(str(ManagerAddress.of_joiners(response.addresses[0])))  # brackets are a pattern in the shell
 
 
 def format_unlock_key(key: str) -> str:

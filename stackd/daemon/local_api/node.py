@@ -38,19 +38,21 @@ from stackd.api.node import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
+from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress, ip_version
 from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, join
 from stackd.api.views import AttachmentView, ProblemView, rfc3339
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
+from stackd.daemon.local_api.typed_addresses import look_up, with_join_address, with_typed_advertise
 from stackd.daemon.roles import base
 from stackd.daemon.roles.attached_containers import attach, detach
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
     check_free,
     is_local_address,
+    listening_for,
     resolve_addresses,
     resolve_data_path,
     update_addresses,
@@ -58,7 +60,7 @@ from stackd.daemon.roles.listen_addresses import (
 from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
-from stackd.daemon.state.identity import Identity
+from stackd.daemon.state.identity import AdvertisedHost, Identity
 from stackd.engine.state.encryption import REQUIREMENTS_HINT
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
@@ -156,7 +158,11 @@ class NodeHandlers:
                 return await self.info(Empty(), caller)
             if state not in (base.IDLE, base.ALONE):
                 raise _in_cluster("run `stackd cluster join-token worker` to see how other nodes can join it")
-            addresses = resolve_addresses(*self._requested_addresses(request.listen, request.advertise))
+            listen, advertise = self._requested_addresses(request.listen, request.advertise)
+            addresses = resolve_addresses(listen, advertise)
+            typed = await look_up(addresses.advertise) if advertise else AdvertisedHost()
+            if not listen:
+                addresses = listening_for(addresses, typed.ip)
             check_free(addresses.listen)
             data_path_address = resolve_data_path(request.data_path_address)
             _check_data_path_port(request.data_path_port, is_new=state == base.IDLE)
@@ -172,7 +178,14 @@ class NodeHandlers:
                 self._supervisor.create_cluster(request.data_path_port)
                 await self._switch_role(self._is_initialized)
                 await self._restrict_host_access(caller)
-            self._data_dir.save(msgspec.structs.replace(self._data_dir.identity, data_path_address=data_path_address))
+            self._data_dir.save(
+                msgspec.structs.replace(
+                    self._data_dir.identity,
+                    data_path_address=data_path_address,
+                    advertise_carries_traffic=bool(advertise),
+                    advertised_host=typed,
+                )
+            )
             await self._make_joinable(addresses, request, caller)
         return await self.info(Empty(), caller)
 
@@ -182,14 +195,9 @@ class NodeHandlers:
         async with self._command():
             if self._supervisor.role.state != base.IDLE:
                 raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
-            requested = self._requested_addresses(request.listen, request.advertise)
-            listen = resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS).listen
-            data_path_address = resolve_data_path(request.data_path_address)
-            key = self._data_dir.joining_key()
-            response = await self._request_join(request, key, listen)
-            addresses = resolve_addresses(*requested, seen_as=response.peer)
+            identity, response, key = await self._be_admitted(request)
             self._data_dir.save_membership(
-                self._supervisor.with_executor(_identity_in(response, addresses, data_path_address)),
+                self._supervisor.with_executor(identity),
                 response.certificate,
                 key,
                 response.roots,
@@ -273,15 +281,37 @@ class NodeHandlers:
 
     # Joining
 
-    async def _request_join(self, request: JoinClusterRequest, key: NodeKey, listen: ManagerAddress) -> JoinResponse:
-        """Send a request to join the cluster to the manager that the user named, and return the response. The user may give the
-        manager's main port or its port for joining nodes, which is two higher.
+    async def _be_admitted(self, request: JoinClusterRequest) -> tuple[Identity, JoinResponse, NodeKey]:
+        """Have the leader admit this node. Return its new identity with the addresses that work, the response and its key."""
+        listen, advertise = self._requested_addresses(request.listen, request.advertise)
+        planned = resolve_addresses(listen, advertise, seen_as=_PLACEHOLDER_ADDRESS)
+        data_path_address = resolve_data_path(request.data_path_address)
+        typed = AdvertisedHost()
+        if advertise and not data_path_address:
+            typed = await look_up(planned.advertise, ip_version(ManagerAddress.parse(request.manager).host) or 4)
+        key = self._data_dir.joining_key()
+        reached, response = await self._request_join(request, key, planned.listen, typed.ip)
+        addresses = resolve_addresses(listen, advertise, seen_as=response.peer)
+        if not listen:
+            addresses = listening_for(addresses, typed.ip)
+        identity = _identity_in(response, addresses, data_path_address)
+        self._progress = "joined, checking the addresses"
+        if typed.host:
+            identity = await with_typed_advertise(identity, typed, response)
+        return await with_join_address(identity, reached, response), response, key
+
+    async def _request_join(
+        self, request: JoinClusterRequest, key: NodeKey, listen: ManagerAddress, traffic_address: str
+    ) -> tuple[ManagerAddress, JoinResponse]:
+        """Send a request to join the cluster to the manager that the user named, and return its address and the response. The
+        user may give the manager's main port or its port for joining nodes, which is two higher.
         """
         token = JoinToken.parse(request.token)
         join_request = JoinRequest(
             secret=token.secret,
             request=key.request(),
             hostname=socket.gethostname(),
+            address=traffic_address,
             availability=request.availability,
             listen_error=_listen_error(listen),
             knows_data_path_port=True,
@@ -291,7 +321,7 @@ class NodeHandlers:
         for address in _join_addresses(request.manager):
             self._progress = f"contacting {address}"
             try:
-                return await join(address, token, join_request)
+                return ManagerAddress.of_joiners(address), await join(address, token, join_request)
             except StackdError as error:
                 if error.code not in ("api.manager.unreachable", "api.message.malformed"):
                     raise

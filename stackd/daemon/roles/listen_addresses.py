@@ -13,15 +13,16 @@ from dataclasses import dataclass
 
 import msgspec
 
-from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
+from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.base.errors import Refused
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import NodeWarning
+from stackd.net.kernel.default_routes import default_source
 
 ALL_INTERFACES = "0.0.0.0"
 """The default listen address. Managers serve other hosts, and certificates control access."""
-_ROUTE_PROBE_ADDRESS = ("192.0.2.1", 9)
-"""A documentation address (RFC 5737) used to find the default route's source address. No packet is sent to it."""
+ALL_IPV6_INTERFACES = "::"
+"""The default listen address of a node that advertises an IPv6 address. It includes IPv4."""
 _SIOCGIFADDR = 0x8915
 _DOCKER_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}")
 
@@ -40,16 +41,24 @@ def resolve_addresses(listen: str, advertise: str, seen_as: str = "") -> Address
     `seen_as` is this host's address as seen by another manager. Raises StackdError("api.address.bad") or
     Refused("daemon.advertise.unclear").
     """
-    listen_address = (
-        _resolve_interface(ManagerAddress.parse(listen)) if listen else ManagerAddress(ALL_INTERFACES, DEFAULT_PORT)
-    )
+    if not listen:
+        found = resolve_addresses(ALL_INTERFACES, advertise, seen_as)
+        return listening_for(found, found.advertise.host)
+    listen_address = _resolve_interface(ManagerAddress.parse(listen))
     if not advertise:
-        host = seen_as or (_own_address() if _is_wildcard(listen_address.host) else listen_address.host)
+        host = seen_as or (own_address() if _is_wildcard(listen_address.host) else listen_address.host)
         return Addresses(listen_address, ManagerAddress(host, listen_address.port))
     advertise_address = _resolve_interface(ManagerAddress.parse(advertise, listen_address.port))
     if _is_wildcard(advertise_address.host):
         raise Refused("daemon.advertise.unclear", f"cannot advertise the wildcard address {advertise_address.host}", hint=_HINT)
     return Addresses(listen_address, advertise_address)
+
+
+def listening_for(addresses: Addresses, ip: str) -> Addresses:
+    """Return `addresses` with the default listen address extended to IPv6, if other nodes will connect to the IPv6 `ip`."""
+    if addresses.listen.host != ALL_INTERFACES or ip_version(ip) != 6:
+        return addresses
+    return Addresses(ManagerAddress(ALL_IPV6_INTERFACES, addresses.listen.port), addresses.advertise)
 
 
 def update_addresses(former: Addresses, listen: str, advertise: str) -> Addresses:
@@ -64,7 +73,10 @@ def update_addresses(former: Addresses, listen: str, advertise: str) -> Addresse
         return resolve_addresses(listen, str(ManagerAddress(former.advertise.host, port)))
     if not listen and former.listen.host == former.advertise.host:
         return resolve_addresses(str(ManagerAddress(ManagerAddress.parse(advertise).host, former.listen.port)), advertise)
-    return resolve_addresses(listen or str(former.listen), advertise)
+    found = resolve_addresses(listen or str(former.listen), advertise)
+    if listen or found.advertise.host == former.advertise.host:
+        return found  # a restart with the same options opens no further port
+    return listening_for(found, found.advertise.host)
 
 
 def resolve_data_path(text: str) -> str:
@@ -99,14 +111,24 @@ def remember_local_address(data_dir: DataDir) -> None:
 
 
 def address_warnings(data_dir: DataDir) -> Iterator[NodeWarning]:
-    """Yield a warning if this node is a manager whose host has lost the address that it advertises."""
+    """Yield a warning if this node is a manager that can't be reached at the address that it advertises."""
     identity = data_dir.saved_identity
-    if identity is None or data_dir.mode is not NodeMode.MANAGER or identity.advertise != identity.local_advertise:
+    if identity is None or data_dir.mode is not NodeMode.MANAGER:
         return
-    if is_local_address(host := ManagerAddress.parse(identity.advertise).host):
+    host = ManagerAddress.parse(identity.advertise).host
+    listen = ManagerAddress.parse(identity.listen)
+    if ip_version(host) == 6 and listen.host == ALL_INTERFACES:
+        yield NodeWarning(
+            code="daemon.listen.ipv4_only",
+            effect="new nodes and other managers cannot connect to this manager",
+            cause=f"it advertises the IPv6 address {host}, but listens on IPv4 addresses",
+            hint=f"on the node, run `stackd service-unit install --listen-addr '[::]:{listen.port}'` with the daemon's other "
+            "options",
+        )
+    if identity.advertise != identity.local_advertise or is_local_address(host):
         return
     try:
-        present = _own_address()
+        present = own_address()
     except Refused:
         present = "ADDRESS"
     yield NodeWarning(
@@ -120,15 +142,18 @@ def address_warnings(data_dir: DataDir) -> Iterator[NodeWarning]:
 _HINT = "specify the address with --advertise-addr ADDRESS"
 
 
-def _own_address() -> str:
-    """Return this host's outbound address: the default route's source address, or else its only address."""
+def own_address() -> str:
+    """Return this host's outbound address: the IPv4 default route's source address, or else its only IPv4 address. A host
+    without IPv4 gets the source address of its IPv6 default route.
+    """
+    if source := default_source(4):
+        return source
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        with contextlib.suppress(OSError):
-            probe.connect(_ROUTE_PROBE_ADDRESS)
-            return str(probe.getsockname()[0])
         found = sorted(set(_addresses(probe)))
     if len(found) == 1:
         return found[0]
+    if not found and (source := default_source(6)):
+        return source
     what = f"this host has {len(found)} addresses" if found else "this host has no address that other nodes can reach"
     raise Refused("daemon.advertise.unclear", what, hint=_HINT)
 

@@ -162,7 +162,9 @@ class ManagerRole:
             raise Unavailable(
                 "manager.no_leader", "this manager was just elected leader and is not ready yet", hint="try again in a moment"
             )
-        return address
+        if address is None or self._network is None:
+            return address
+        return ManagerAddress.parse(self._network.reach.address_for(str(address)))
 
     @property
     def unlock_key(self) -> str:
@@ -342,7 +344,7 @@ def _make_hold_client(network: ManagerNetwork | None) -> Hold:
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
         assert network is not None
-        return await call_manager(address, network.credentials.material(), HOLD_CONTENTS, request)
+        return await call_manager(network.reach.address_for(address), network.credentials.material(), HOLD_CONTENTS, request)
 
     return hold
 
@@ -405,6 +407,8 @@ def _create_member(
     initial = decode_membership(identity.membership) if identity.membership else None
     if network is None:
         return ClusterMember(directory.disk, keys.log, directory.identity, initial=initial)
+    if identity.joined_at:
+        elsewhere = (*elsewhere, identity.joined_at)
     peers = TlsPeers(
         Hello(node=identity.node_id, cluster=identity.cluster_id, feature_level=FEATURE_LEVEL),
         listen(network.listen.host, network.listen.port + 1),

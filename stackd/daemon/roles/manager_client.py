@@ -7,7 +7,7 @@ A follower redirects the node to the leader, which is then tried first. The mana
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
 
 from stackd.api.agent.messages import DUPLICATE_NODE, FromAgent, FromManager, Goodbye
@@ -61,8 +61,24 @@ class ManagerClient:
 
     def managers(self, but: str = "") -> Iterator[str]:
         """Return the manager addresses to try, leader first, excluding this node's own (`but`)."""
-        known = dict.fromkeys((self._leader, *self._data_dir.identity.managers, *self._configured))
-        return (address for address in known if address and address != but)
+        return self._with_join_address((self._leader, *self._data_dir.identity.managers, *self._configured), but)
+
+    def address_for(self, advertised: str) -> str:
+        """Return the address at which this node reaches the manager that advertises this one."""
+        identity = self._data_dir.identity
+        if advertised == identity.joined_manager:
+            return identity.joined_at
+        return advertised
+
+    def _with_join_address(self, addresses: Iterable[str], but: str) -> Iterator[str]:
+        """Return `addresses` without `but`, and the one at which this node joined. That comes before its manager's advertise
+        address, or last if no manager advertises that any more.
+        """
+        found: list[str] = []
+        for address in addresses:
+            found += (self.address_for(address), address)
+        found.append(self._data_dir.identity.joined_at)
+        return (address for address in dict.fromkeys(found) if address and address != but)
 
     async def stream(self, but: str = "") -> Stream[FromManager, FromAgent]:
         """Open the stream over which this node's agent receives its tasks, to the first reachable manager other than `but`.
@@ -72,11 +88,14 @@ class ManagerClient:
         managers take turns.
         """
         last: StackdError = _no_manager_error()
-        known = list(dict.fromkeys((*self._data_dir.identity.managers, *self._configured)))
+        identity = self._data_dir.identity
+        known = list(dict.fromkeys((*identity.managers, *self._configured)))
         turn = known.index(self._streamed_to) + 1 if self._streamed_to in known else 0
         redirected, self._redirected_to = self._redirected_to, ""
-        for address in dict.fromkeys(one for one in (redirected, *known[turn:], *known[:turn]) if one and one != but):
+        for address in self._with_join_address((redirected, *known[turn:], *known[:turn]), but):
             self._streamed_to = address
+            if address == identity.joined_at and address not in known:
+                self._streamed_to = identity.joined_manager
             try:
                 return await open_node_stream(address, self._material())
             except Unavailable as error:

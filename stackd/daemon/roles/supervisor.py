@@ -48,6 +48,7 @@ from stackd.daemon.executors import (
     import_executor,
 )
 from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.address_watch import AddressWatch
 from stackd.daemon.roles.base import (
     ALONE,
     IDLE,
@@ -63,7 +64,6 @@ from stackd.daemon.roles.certificate_renewal import CertificateRenewer
 from stackd.daemon.roles.dashboard_relay import DashboardRelay, ManagerChannels
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
-    address_warnings,
     is_local_address,
     remember_local_address,
     update_addresses,
@@ -124,6 +124,7 @@ class Supervisor:
         self._leaving = False
         self._between_roles: Callable[[], None] | None = None
         self._tasks = FileTaskStateStore(data_dir.path / "agent")
+        self._addresses = AddressWatch(data_dir, self._is_leader)
         self._agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
@@ -429,6 +430,7 @@ class Supervisor:
         names = {task.get_name() for task in self._background_tasks}
         if self.membership is not None and "renewal" not in names:
             self._background_tasks.append(group.create_task(self.membership.renewal.run(), name="renewal"))
+            self._background_tasks.append(group.create_task(self._addresses.run(), name="addresses"))
         if self.data_dir.mode is not NodeMode.IDLE and "agent" not in names:
             identity = self.data_dir.identity
             use_vxlan_port(identity.data_path_port)
@@ -446,7 +448,7 @@ class Supervisor:
                 self.entropy,
                 membership=MembershipHooks(
                     certificate=self._certificate,
-                    data_path_address=self._data_path_address,
+                    data_path_address=self._addresses.traffic_address,
                     on_config=self._apply_config,
                     on_goodbye=self._on_goodbye,
                 ),
@@ -459,7 +461,7 @@ class Supervisor:
                     data_dir=self.data_dir.path,
                     monitor=HostMonitor(
                         uses_docker=identity.executor == DOCKER,
-                        more_warnings=lambda: (*executor_warnings(self.options, identity), *address_warnings(self.data_dir)),
+                        more_warnings=lambda: (*executor_warnings(self.options, identity), *self._addresses.warnings()),
                     ),
                     access_log=self.data_dir.path / "access.log",
                     dashboard=dashboard,
@@ -514,9 +516,9 @@ class Supervisor:
             async for piece in pieces:
                 yield piece
 
-    def _data_path_address(self) -> str:
-        identity = self.data_dir.saved_identity
-        return identity.data_path_address if identity is not None else ""
+    def _is_leader(self) -> bool:
+        role = self.current_role
+        return is_manager(role) and role.manager.managers.is_leader
 
     def _certificate(self) -> NodeCertificate | None:
         return self.membership.renewal.certificate() if self.membership is not None else None

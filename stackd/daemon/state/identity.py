@@ -14,6 +14,22 @@ from stackd.util.files import write_atomic
 _NAME = "node.json"
 
 
+class AdvertisedHost(msgspec.Struct, frozen=True, kw_only=True):
+    """The host part of a node's advertise address, with the results of its last check.
+
+    - `ip`: the host's IP address, or "" if it is a name without a usable one.
+    - `was_local`: an interface has had that address. One behind NAT never is on an interface.
+    - `is_lost`: no interface has it any more.
+    - `is_unreachable`: the cluster could not reach it when the node joined.
+    """
+
+    host: str = ""
+    ip: str = ""
+    was_local: bool = False
+    is_lost: bool = False
+    is_unreachable: bool = False
+
+
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """A node's saved identity and settings.
 
@@ -40,6 +56,12 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     is_executor_explicit: bool = False
     local_advertise: str = ""
     """The last value of `advertise` that was an address of this host. One behind NAT never is."""
+    advertise_carries_traffic: bool = False
+    """True if the user typed `advertise` when the node created or joined its cluster. Versions up to 1.2 didn't record that."""
+    advertised_host: AdvertisedHost = AdvertisedHost()
+    joined_at: str = ""
+    joined_manager: str = ""
+    """The address at which this node joined, and the one that this manager advertises, if only the first one answered."""
 
 
 def load_identity(data_dir: Path) -> Identity | None:

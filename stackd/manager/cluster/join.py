@@ -59,7 +59,7 @@ class JoinHandlers:
         NotLeader, or the error of the engine or the CA.
         """
         if (leader := self._managers.remote_leader()) is not None:
-            return Redirect(address=leader.joiners)
+            return Redirect(address=leader.joiners, sender=str(self._managers.address_of(self._managers.me) or ""))
         entries = (one.name for one in declaration(self._view()).nodes)
         entry = next((name for name in entries if self._issuer.role_of(request.secret, name)), "")
         role = self._issuer.role_of(request.secret, entry)

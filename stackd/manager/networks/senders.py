@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
-from stackd.engine.state.node_addresses import address_of, reported_addresses
+from stackd.engine.state.node_addresses import address_of, data_path_address_of, reported_addresses
 from stackd.engine.state.status import NodeStatus
 
 
@@ -37,7 +37,7 @@ class VxlanSenders:
             and {OVERLAY_FEATURE, ROUTING_MESH_FEATURE} & {*status.description.features}
         ):
             reported = reported_addresses(status.description.features)
-            self._nodes[node_id] = None if reported is None else reported | {address_of(status)}
+            self._nodes[node_id] = None if reported is None else reported | {address_of(status), data_path_address_of(status)}
         if before == (node_id in self._nodes, self._nodes.get(node_id)):
             return False
         self._addresses = None

@@ -11,6 +11,7 @@ from stackd.engine.admit.commands.ca import nodes_with_old_root
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
+from stackd.engine.state.node_addresses import data_path_address_of
 from stackd.engine.state.routes import dashboard_origins
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
@@ -59,6 +60,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         tasks=sum(is_live(task) and not is_terminal(view.status_of(task.id).state) for task in view.tasks_of_node(node.id)),
         message=status.message if status else "",
         address=status.address if status else "",
+        traffic_address=data_path_address_of(status) if status else "",
         manager_address=status.manager.address if status and status.manager else "",
         certificate_role=status.certificate.role.value if status and status.certificate else "",
         certificate_until=rfc3339(status.certificate.until) if status and status.certificate else None,

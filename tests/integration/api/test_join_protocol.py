@@ -18,6 +18,7 @@ from stackd.api.transport.join_protocol import (
     Redirect,
     RenewalRequest,
     join,
+    manager_answers,
     renew_expired,
     serve_joiners,
 )
@@ -60,7 +61,7 @@ class Manager:
     async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         self.seen.append(request)
         if self.redirect:
-            return Redirect(address=self.redirect)
+            return Redirect(address=self.redirect, sender="follower:1")
         role = self.secrets.role_of(request.secret)
         if role is None:
             raise Refused("cluster.token.wrong", "the token is not valid any more")
@@ -98,6 +99,27 @@ def test_join_returns_a_certificate_with_the_tokens_role() -> None:
     assert presented.identity == NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1")
     assert key.matches_certificate(response.certificate)
     assert manager.seen[0].peer == "127.0.0.1"
+
+
+def test_join_tells_which_manager_it_asked_first_and_names_an_unreachable_leader() -> None:
+    leader = Manager()
+    follower = Manager(leader.authority, leader.secrets)
+    request = a_request(leader.token, NodeKey.create())
+
+    async def scenario() -> None:
+        async with follower.serving():
+            async with leader.serving():
+                follower.redirect = leader.address
+                assert (await join(leader.address, leader.token, request)).contacted == "m:1"
+                assert (await join(follower.address, leader.token, request)).contacted == "follower:1"
+                assert await manager_answers(leader.address, leader.roots())
+                assert not await manager_answers(leader.address, Manager().roots())
+            assert not await manager_answers(leader.address, leader.roots())
+            with pytest.raises(Unavailable) as caught:
+                await join(follower.address, leader.token, request)
+            assert "--advertise-addr" in caught.value.hint
+
+    asyncio.run(scenario())
 
 
 def test_expired_certificate_is_renewed_without_a_token() -> None:

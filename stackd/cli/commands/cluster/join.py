@@ -39,6 +39,7 @@ from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.util.threads import run_detached
 
 _IDLE, _ALONE = "idle", "alone"
+_ADDRESS_PROBLEMS = "daemon.advertise."
 _FOLLOW_UP_HINT = "the operation continues; run `stackd cluster info` to check its progress"
 
 _LISTEN = click.option(
@@ -51,7 +52,8 @@ _ADVERTISE = click.option(
     "--advertise-addr",
     default="",
     metavar="HOST[:PORT]",
-    help="Manager address advertised to other nodes (default: the address of the default route).",
+    help="IP address, DNS name or interface at which other nodes reach this node and its tasks (default: the address of the "
+    "route to the managers, or of the default route).",
 )
 
 
@@ -213,7 +215,7 @@ def join(
         joined.result()
         local_node = daemon.call(LOCAL_NODE, Empty())
     for problem in local_node.problems:
-        if problem.code == CLEAR_TEXT:
+        if problem.code == CLEAR_TEXT or problem.code.startswith(_ADDRESS_PROBLEMS):
             click.echo(f"warning: {problem.what}: {problem.why}\n  hint: {problem.next}", err=True)
     if invocation.as_json:
         click.echo(document("Node", local_node))

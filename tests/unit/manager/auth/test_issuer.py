@@ -236,7 +236,7 @@ def test_invalid_join_request_leaves_no_node_behind(desk: IssuerHarness) -> None
 
 def test_follower_redirects_join_requests_to_the_leader(desk: IssuerHarness) -> None:
     desk.members.known_leader = "m2"
-    assert desk.join(NodeKey.create(), "whatever") == Redirect(address="10.0.0.2:2379")
+    assert desk.join(NodeKey.create(), "whatever") == Redirect(address="10.0.0.2:2379", sender="10.0.0.1:2377")
 
 
 def test_join_is_unavailable_without_a_leader(desk: IssuerHarness) -> None:

@@ -1,0 +1,196 @@
+"""Real daemons use the addresses that the user types, and the path MTU that the user sets."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+
+import pytest
+
+from stackd.engine.state.values import Role
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.cross_node_load import inside
+from tests.support.hosts.node import WAIT_SECONDS, poll_until
+
+pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.long]
+
+SIZE = 300_000
+
+SERVER = f"""
+import socket
+server = socket.create_server(("", 80))
+while True:
+    client, _ = server.accept()
+    client.settimeout(3)
+    try:
+        client.sendall(bytes({SIZE}))
+    except OSError:
+        pass
+    client.close()
+"""
+
+DOWNLOAD = """
+import socket, sys
+try:
+    with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=2) as client:
+        print(sum(len(part) for part in iter(lambda: client.recv(99999), b"")))
+except OSError:
+    print(0)
+"""
+
+STACK = f"""
+name: my
+services:
+  plain: &server
+    image: python:3-alpine
+    command: [python3, -c, {json.dumps(SERVER)}]
+    ports: ["8080:80"]
+    deploy: {{placement: {{constraints: [node.hostname == node1]}}}}
+  sealed:
+    <<: *server
+    ports: []
+    networks: [sealed]
+  client:
+    image: python:3-alpine
+    command: [sleep, "1000"]
+    networks: [default, sealed]
+    deploy: {{placement: {{constraints: [node.hostname == node2]}}}}
+networks:
+  sealed: {{driver_opts: {{encrypted: ""}}}}
+"""
+
+EVERYTHING = {"plain": SIZE, "sealed": SIZE, "mesh": SIZE}
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with cluster_of(2, started=False) as cluster:
+        yield cluster
+
+
+def run(node: ClusterNode, *arguments: str) -> str:
+    done = node.cli(*arguments)
+    assert done.code == 0, done.err
+    return done.out + done.err
+
+
+def join(cluster: Cluster, node: ClusterNode, *options: str, role: Role = Role.WORKER) -> str:
+    return run(node, "cluster", "join", "--token", cluster.token(role), *options, cluster[0].address)
+
+
+def add_address(node: ClusterNode, address: str) -> None:
+    node.host_of.run("ip", "address", "add", address, "dev", "eth0", *(["nodad"] if ":" in address else []))
+
+
+def deploy(cluster: Cluster) -> str:
+    return run(cluster[0], "apply", "-f", str(cluster[0].write("stack.yaml", STACK)))
+
+
+def downloads(cluster: Cluster) -> dict[str, int]:
+    """Return how many bytes node2 gets from the tasks on node1, over each kind of path."""
+    found = {name: int(inside(cluster[1], "my_client", "python3", "-c", DOWNLOAD, name, "80")) for name in ("plain", "sealed")}
+    return found | {"mesh": int(cluster[1].host_of.run("python3", "-c", DOWNLOAD, "127.0.0.1", "8080"))}
+
+
+def wait_for_all_paths(cluster: Cluster) -> None:
+    poll_until(lambda: downloads(cluster) == EVERYTHING, "all paths work", WAIT_SECONDS, lambda: str(downloads(cluster)))
+
+
+def test_nodes_keep_the_join_address_if_the_manager_advertises_an_unreachable_one() -> None:
+    with cluster_of(3) as cluster:
+        first, worker, manager = cluster.nodes
+        add_address(first, "192.168.1.1/32")
+        run(first, "cluster", "init", "--advertise-addr", "192.168.1.1")
+        assert f"--advertise-addr {first.host_of.address}" in join(cluster, worker)
+        join(cluster, manager, role=Role.MANAGER)
+        assert len(manager.nodes()) == 3  # it forwards the call to the leader
+
+        for node in cluster.nodes:
+            node.kill()
+        cluster.start()
+        cluster.until_ready(2)
+
+        run(first, "node", "demote", "node1")
+        cluster.until_ready(1)
+        run(manager, "node", "promote", "node2")
+        cluster.until_ready(2)
+        cluster.eventually(lambda: "advertise" not in manager.cli("status").out, "the warning ends with its manager")
+
+
+@pytest.mark.needs("wireguard")
+def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(cluster: Cluster) -> None:
+    manager, worker = cluster.nodes
+    hosts = manager.home / "hosts"
+    hosts.write_text("127.0.0.1 localhost\n192.168.7.1 manager.test\n")
+    for number, node in enumerate(cluster.nodes, 1):
+        add_address(node, f"192.168.7.{number}/24")
+        node.program = (
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            'mount --bind "$0" /etc/hosts && exec "$@"',
+            str(hosts),
+            *node.program,
+        )
+    cluster.start()
+    run(manager, "cluster", "init", "--advertise-addr", "manager.test")
+    add_address(worker, "192.168.7.20/24")
+    assert "warning" not in join(cluster, worker, "--advertise-addr", "192.168.7.20")
+    for address in (worker.host_of.address, "192.168.7.2"):
+        worker.host_of.run("nft", f"add rule inet cut input ip daddr {address} udp dport 2377 drop")
+    deploy(cluster)
+    wait_for_all_paths(cluster)
+    assert {node.traffic_address for node in manager.nodes().values()} == {"192.168.7.1", "192.168.7.20"}
+
+    cluster.network.unblock(worker.host_of)
+    worker.host_of.run("ip", "address", "delete", "192.168.7.20/24", "dev", "eth0")
+    cluster.eventually(lambda: "no longer an address" in manager.cli("status").out, "status reports the lost address")
+    wait_for_all_paths(cluster)
+
+
+def test_an_unreachable_advertise_address_falls_back_with_a_warning(cluster: Cluster) -> None:
+    manager, worker = cluster.nodes
+    cluster.start()
+    manager.init()
+    add_address(worker, "192.168.7.2/24")
+    assert "does not use its advertised address 192.168.7.2" in join(cluster, worker, "--advertise-addr", "192.168.7.2")
+    assert manager.nodes()["node2"].traffic_address == worker.host_of.address
+
+
+def test_the_join_command_of_an_ipv6_manager_works_and_urls_answer(cluster: Cluster) -> None:
+    manager, worker = cluster.nodes
+    for number, node in enumerate(cluster.nodes, 1):
+        add_address(node, f"2001:db8:1::{number}/64")
+    cluster.start()
+    printed = run(manager, "cluster", "init", "--advertise-addr", "2001:db8:1::1")
+    command = next(line for line in printed.splitlines() if "--token" in line)
+    run(worker, *shlex.split(command)[1:])
+    assert f"http://{manager.host_of.address}:8080" in deploy(cluster)
+    assert worker.host_of.run("python3", "-c", DOWNLOAD, manager.host_of.address, "8080") == f"{SIZE}\n"
+    cluster.eventually(lambda: downloads(cluster)["plain"] == SIZE, "the overlay network works")
+    assert "IPv6 nodes" in manager.cli("doctor").out
+
+
+@pytest.mark.needs("wireguard")
+def test_the_path_mtu_setting_cures_a_silent_narrow_path_for_running_tasks(cluster: Cluster) -> None:
+    manager, worker = cluster.nodes
+    for host in cluster.network.hosts:
+        host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # disable segmentation offload, as on a physical link
+        host.run("nft", "add rule inet cut input ip protocol icmp drop")
+        host.run("nft", "add rule inet cut input iifname eth0 meta l4proto udp meta length > 1300 drop")
+    cluster.start()
+    cluster.form(managers=1)
+    deploy(cluster)
+    tasks = {task.id for task in manager.running_tasks()}
+    assert downloads(cluster) == dict.fromkeys(EVERYTHING, 0)
+
+    run(manager, "cluster", "update", "--path-mtu", "1300")
+    wait_for_all_paths(cluster)
+    assert {task.id for task in manager.running_tasks()} == tasks
+
+    manager.kill()
+    worker.kill()
+    worker.start()
+    assert downloads(cluster) == EVERYTHING
