@@ -13,7 +13,7 @@ from stackd.api.views import NetworkNodeView
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
-from stackd.daemon.doctor.network_checks import check_firewall
+from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
 from stackd.gitops.git import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
 
@@ -47,6 +47,7 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
         *_ports(facts),
         *_networks(facts),
         check_firewall(facts),
+        *check_ipv6(facts),
         _clock(facts),
         _disk(facts),
         _files(facts),

@@ -83,6 +83,7 @@ class HostFacts:
     - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's. `engine_networks_fix` is the remedy.
     - `manager_port`: the first of the three TCP ports on which the node listens as a manager.
     - `vxlan_port`: the UDP port of the cluster's overlay networks and routing mesh.
+    - `has_ipv4`, `has_ipv6`: the host has a default route of that IP version.
     """
 
     root: bool
@@ -125,6 +126,8 @@ class HostFacts:
     firewall: Firewall | None = None
     manager_port: int = 2377
     vxlan_port: int = DEFAULT_VXLAN_PORT
+    has_ipv4: bool = True
+    has_ipv6: bool = False
     version: str = ""
     daemon_version: str = ""
 

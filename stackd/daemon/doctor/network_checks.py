@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from stackd.api.views import NETWORK_PROBLEM, NodeView, ProblemView
-from stackd.daemon.doctor.facts import HostFacts
+from stackd.daemon.doctor.facts import HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.firewall.commands import FIREWALLD, UFW, open_port
@@ -37,6 +37,43 @@ def check_firewall(facts: HostFacts) -> Finding:
     )
 
 
+def check_ipv6(facts: HostFacts) -> Iterator[Finding]:
+    """Report what doesn't work over IPv6, if the host has it. Without IPv4 beside it, that is a warning."""
+    has_own_network = facts.uses_docker or facts.port_mode is not PortMode.DIRECT
+    if not facts.has_ipv6 or not has_own_network:
+        return
+    ports = "a published port answers them only if it names an IPv6 address, as in [::]:8080:80, and only on its tasks' nodes"
+    if facts.uses_docker or facts.port_mode is PortMode.RELAY:
+        ports = "a published port answers them only on its tasks' nodes"
+    clients = f"routes serve IPv6 clients; {ports}, because the routing mesh carries only IPv4"
+    if facts.has_ipv4:
+        yield Finding(name="IPv6", level=Level.OK, message=f"{clients}. Tasks connect to other hosts over IPv4 only")
+        return
+    yield Finding(
+        name="IPv6",
+        level=Level.WARNING,
+        message=f"this host reaches the internet only over IPv6, which tasks cannot use, so they have no internet; {clients}",
+        remedy="give the host IPv4, or run a task that needs the internet with `network_mode: host`; see "
+        "docs/reference/limits.md#ipv6",
+        matters=True,
+    )
+
+
+def check_node_addresses(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    """Report the nodes of a cluster that are outside the routing mesh because their address is an IPv6 one."""
+    names = [node.hostname for node in nodes if ":" in (node.traffic_address or node.address)]
+    if len(nodes) < 2 or not names:
+        return
+    message = (
+        f"{_some_of(names)} joined over IPv6, which the routing mesh does not carry: their published ports lead only to their "
+        "own tasks, and other nodes do not forward to them"
+    )
+    if len(names) < len(nodes):
+        message += ". Overlay networks do not connect them to the nodes with IPv4 addresses"
+    remedy = "serve HTTP through routes, or join the nodes with an IPv4 address as --advertise-addr"
+    yield Finding(name="IPv6 nodes", level=Level.WARNING, message=message, remedy=remedy)
+
+
 def check_problems(problems: Sequence[ProblemView], known: Collection[str] = ()) -> Iterator[Finding]:
     """Yield a finding for each network problem that the daemon reports, unless its cause is part of a `known` message."""
     for one in problems:
@@ -53,10 +90,14 @@ def check_probes(nodes: Sequence[NodeView], problems: Sequence[ProblemView]) -> 
     if paths and not any(one.code == "net.path.blocked" for one in problems):
         yield Finding(name="probes", level=Level.OK, message=f"packets arrive through {', '.join(paths)}")
     if unprobed := [one.hostname for one in nodes if not one.probed]:
-        more = f" and {len(unprobed) - MAX_NODES_SHOWN} more" if len(unprobed) > MAX_NODES_SHOWN else ""
         yield Finding(
             name="probes",
             level=Level.WARNING,
-            message=f"not probed: {', '.join(unprobed[:MAX_NODES_SHOWN])}{more}. Probes need two ready nodes with this version "
+            message=f"not probed: {_some_of(unprobed)}. Probes need two ready nodes with this version "
             "of stackd and with overlay networks, and up to 20 s after a start",
         )
+
+
+def _some_of(names: Sequence[str]) -> str:
+    more = f" and {len(names) - MAX_NODES_SHOWN} more" if len(names) > MAX_NODES_SHOWN else ""
+    return f"{', '.join(names[:MAX_NODES_SHOWN])}{more}"

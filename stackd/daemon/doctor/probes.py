@@ -36,6 +36,7 @@ from stackd.ingress.haproxy_process import find_haproxy, haproxy_version, suppor
 from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import read_ruleset
+from stackd.net.kernel.default_routes import default_source
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.kernel.nftables import NftFailed, has_nft
 from stackd.spec.stack import Resources
@@ -124,6 +125,8 @@ def probe_host(
         firewall=_firewall() if root else None,
         manager_port=int(identity.listen.rpartition(":")[2]) if identity and identity.listen else DEFAULT_PORT,
         vxlan_port=identity.data_path_port if identity and identity.data_path_port else DEFAULT_VXLAN_PORT,
+        has_ipv4=bool(default_source(4)),
+        has_ipv6=bool(default_source(6)),
         version=__version__,
         daemon_version=daemon_version,
     )

@@ -49,7 +49,7 @@ def doctor(
     from stackd.daemon.doctor.checks import run_checks
     from stackd.daemon.doctor.finding import Level
     from stackd.daemon.doctor.leader_checks import check_leader
-    from stackd.daemon.doctor.network_checks import check_probes, check_problems
+    from stackd.daemon.doctor.network_checks import check_node_addresses, check_probes, check_problems
     from stackd.daemon.doctor.probes import probe_host
 
     invocation.note_local_only()
@@ -61,6 +61,7 @@ def doctor(
     findings += _check_all_nodes(invocation) if version else ()
     nodes, problems = _query_problems(invocation) if version else ((), ())
     findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
+    findings += tuple(check_node_addresses(nodes))
     with suppress(StackdError), invocation.daemon() as daemon:
         findings += tuple(check_leader(daemon.call(LOCAL_NODE, Empty()), daemon.call(LOCAL_TASKS, LocalTasksRequest())))
     click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else wrap(_format_findings(findings)))

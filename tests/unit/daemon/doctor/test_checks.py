@@ -257,3 +257,13 @@ def test_doctor_names_the_running_tasks_that_another_version_has_started(tmp_pat
         (directory.path / "monitor").write_text(process_identity(os.getpid()) * runs)
     finding = found(replace(SERVER, old_monitors=find_old_monitors(tmp_path)), "monitors")
     assert (finding.message.rpartition(": ")[2], finding.remedy) == ("shop_old.1", "stackd restart shop_old")
+
+
+def test_doctor_says_what_ipv6_cannot_do_and_warns_if_the_host_has_nothing_else() -> None:
+    assert "IPv6" not in {finding.name for finding in run_checks(SERVER)}
+    both = replace(SERVER, has_ipv6=True)
+    assert found(both, "IPv6").level is Level.OK
+    assert "routing mesh carries only IPv4" in found(both, "IPv6").message
+    assert "[::]:8080:80" in found(replace(both, executor="process"), "IPv6").message
+    (warning,) = startup_findings(run_checks(replace(both, has_ipv4=False)))
+    assert "they have no internet" in warning.message
