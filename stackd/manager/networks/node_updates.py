@@ -100,9 +100,9 @@ class NetworkDirectory:
                         changed.setdefault(row.id, set()).add(WHOLE)
                 case Cluster() if row.path_mtu != self._path_mtu:
                     self._path_mtu = row.path_mtu
-                    for id, known in tuple(self._networks.items()):
-                        self._networks[id] = msgspec.structs.replace(known, path_mtu=row.path_mtu)
-                        changed.setdefault(id, set()).add(WHOLE)
+                    for network, known in tuple(self._networks.items()):
+                        self._networks[network] = msgspec.structs.replace(known, path_mtu=row.path_mtu)
+                        changed.setdefault(network, set()).add(WHOLE)
                 case Service():
                     services[row.id] = None
                 case Endpoint():
