@@ -60,11 +60,14 @@ class MeshRoutes(VxlanNetlink):
         device = self.device()
         if device is None:
             return False
-        lacks_address = (device.index, IPv4Interface(here)) not in self.addresses()
+        addresses = {address for index, address in self.addresses() if index == device.index and address.version == 4}
+        lacks_address = IPv4Interface(here) not in addresses
         if device.hardware_address != _hardware(here):
             self.set_hardware_address(device.index, _hardware(here))
         if lacks_address:
             self.add_address(device.index, IPv4Interface(here))
+        for former in addresses - {IPv4Interface(here)}:  # another host may have it now
+            self.delete_address(device.index, former)
         if not device.is_up:
             self.set_up(device.index)
         if device.mtu != mtu:

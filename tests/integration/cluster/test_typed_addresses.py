@@ -148,6 +148,7 @@ def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(c
     worker.host_of.run("ip", "address", "delete", "192.168.7.20/24", "dev", "eth0")
     cluster.eventually(lambda: "no longer an address" in manager.cli("status").out, "status reports the lost address")
     wait_for_all_paths(cluster)
+    assert "192.168.7.20" not in worker.host_of.run("ip", "address")
 
 
 def test_an_unreachable_advertise_address_falls_back_with_a_warning(cluster: Cluster) -> None:
