@@ -23,19 +23,29 @@ from benchmarks.support.figures import ratio
 PROJECT = Path(__file__).parents[2]
 
 
+def compile_sources(tree: Path) -> None:
+    """Compile stackd, so that no command is timed while it compiles."""
+    compileall.compile_dir(tree / "stackd", quiet=1)
+
+
 def export(commit: str, directory: Path) -> None:
-    """Extract a commit's files, and compile them so that no command is timed while it compiles."""
+    """Extract and compile a commit's files."""
     archive = subprocess.run(["git", "-C", PROJECT, "archive", commit], stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", directory], input=archive, check=True)
-    compileall.compile_dir(directory / "stackd", quiet=1)
+    compile_sources(directory)
 
 
 def measure(tree: Path, benchmark: Sequence[str]) -> Iterator[tuple[str, float]]:
-    """Run a benchmark on the code in `tree`, and yield the name and value of each figure."""
+    """Run a benchmark on the code in `tree`, and yield the name and value of each figure, with its system if it has one."""
     command, environment = [sys.executable, "-m", "benchmarks.run", *benchmark], os.environ | {"PYTHONPATH": str(tree)}
     output = subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
     for figure in (json.loads(line) for line in output.splitlines() if line.startswith("{")):
-        yield figure["figure"], figure["value"]
+        if figure["figure"] == "sample":
+            continue
+        if "system" in figure:
+            yield f"{figure['system']}/{figure['figure']}", figure["value"]
+        else:
+            yield figure["figure"], figure["value"]
 
 
 def _format_range(values: Sequence[float]) -> str:
@@ -49,7 +59,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser.add_argument("benchmark", nargs=argparse.REMAINDER, help="a benchmark's name and options")
     options = parser.parse_args(arguments)
     ours, base = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
-    compileall.compile_dir(PROJECT / "stackd", quiet=1)
+    compile_sources(PROJECT)
     with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
         export(options.commit, Path(directory))
         sides = [(options.commit, Path(directory), base), ("this checkout", PROJECT, ours)]

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import shutil
-import statistics
 import subprocess
 import tempfile
 import time
@@ -20,13 +20,15 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from benchmarks.peers.kubernetes import DAEMONS, kubernetes_on
 from benchmarks.peers.nomad import nomad_on
-from benchmarks.scale.idle_memory import memory_megabytes
+from benchmarks.suites.against import PROJECT, compile_sources, export
+from benchmarks.support.example_application import ExampleApplication
 from benchmarks.support.figures import figure, ratio
-from benchmarks.support.visitors import PAGE, SITE, longest_wait, visitors
+from benchmarks.support.samples import Samples
+from benchmarks.support.visitors import SITE, Site
 from stackd.base.time import SECOND
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
@@ -34,8 +36,9 @@ from tests.support.hosts.namespaces import PATH, Host, Network, network_of_hosts
 from tests.support.images.archives import busybox_image, docker_archive
 
 IMAGE = "localhost/web:1"
-PAGES = f"mkdir /www; echo {PAGE} > /www/index.html; cat /proc/sys/kernel/random/uuid > /www/id"
+PAGES = "mkdir /www; echo Version $RELEASE > /www/index.html; cat /proc/sys/kernel/random/uuid > /www/id"
 PROGRAM = ["/bin/sh", "-c", f"trap exit TERM; {PAGES}; sleep 1; httpd -f -p 8000 -h /www & wait"]
+BROKEN_PROGRAM = ["/bin/sh", "-c", "exit 1"]
 CHECK = "wget -qO- http://127.0.0.1:8000/"
 PORT = 8080
 FEW, MANY = 3, 10
@@ -44,6 +47,11 @@ PROOF_SECONDS = 5
 FAST_BATCH = 5
 """As many of ten replicas as Kubernetes starts at once by default."""
 TIMEOUT_SECONDS = 300
+FAILED_EXIT_CODE = 5
+DATA = {"volumes": ["data:/data"]}
+
+PARTS = ("create", "release-10", "fast-release", "release-3", "crash", "usual", "usual-data", "rollback", "application")
+REPLICA_PARTS = {"create", "release-10", "fast-release", "release-3", "crash"}
 
 CLIENT = """
 until [ $(sort -u /ids | wc -l) -ge $0 ]; do
@@ -67,90 +75,106 @@ TARGETS = {
     ("release_10", "nomad"): 0.4,
     ("crash_to_serving", "swarm"): 0.5,
     ("usual_data_wait", "compose"): 2.0,
+    ("rollback_answers", "compose"): 1.0,
+    ("application_all_tiers", "compose"): 1.5,
 }
+USUAL_EXTRA_SECONDS = 3.5
+"""The target for how much later than with Compose the usual service's new version answers."""
+
+_versions = map(str, itertools.count(1))
 
 
-class Samples:
-    """The measurements of one system."""
+class Stackd(NamedTuple):
+    """A version of stackd: the value of its `defaults` line, and its source tree unless it is this checkout."""
 
-    def __init__(self, system: str, rounds: int) -> None:
-        self.system = system
-        self.rounds = range(rounds)
-        self.values: dict[str, list[float]] = {}
-        self._units: dict[str, str] = {}
-
-    def add(self, name: str, value: float, unit: str) -> None:
-        self.values.setdefault(name, []).append(value)
-        self._units[name] = unit
-        figure("sample", value, unit, of=name, system=self.system, load_average=os.getloadavg()[0])
-
-    @contextlib.contextmanager
-    def timing(self, name: str) -> Iterator[None]:
-        began = time.monotonic()
-        yield
-        self.add(name, time.monotonic() - began, "s")
-
-    @contextlib.contextmanager
-    def timing_with_visitors(self, name: str, host: Host, port: int) -> Iterator[None]:
-        with visitors(host, port) as visits, self.timing(name):
-            yield
-        self.add(f"{name}_requests", len(visits), "requests")
-        self.add(f"{name}_failed", sum(not visit.is_served for visit in visits), "requests")
-        self.add(f"{name}_wait", longest_wait(visits), "s")
-
-    def add_memory(self, pids: Sequence[int]) -> None:
-        """Record the resident size. The proportional size favours stackd, which shares libraries with this benchmark."""
-        for name, kind in (("memory", "Rss"), ("memory_pss", "Pss")):
-            self.add(name, sum(memory_megabytes(pid)[kind] for pid in pids), "MiB")
-
-    def result(self, name: str) -> float:
-        """Return the median, or the sum for requests: a median would hide the failures of one round."""
-        return sum(self.values[name]) if self._units[name] == "requests" else statistics.median(self.values[name])
-
-    def print_results(self) -> None:
-        for name, values in self.values.items():
-            figure(name, self.result(name), self._units[name], system=self.system, rounds=len(values))
+    defaults: str = "1.3"
+    tree: Path | None = None
 
 
-def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker: bool) -> None:
+class Shop:
+    """The stack file of the releases, for stackd or Compose. `keys` are those that its service has in every release."""
+
+    def __init__(self, home: Path, defaults: str, keys: dict[str, Any]) -> None:
+        self.file = home / "shop.yaml"
+        self._defaults = defaults
+        self._keys = keys
+
+    def write(self, keys: dict[str, Any], version: str = "") -> str:
+        """Write a release with further `keys` of the service, and return its version."""
+        version = version or next(_versions)
+        web = {"image": IMAGE, "environment": [f"RELEASE={version}"], **self._keys, **keys}
+        stack = {"name": "shop", "x-stackd": {"defaults": self._defaults}, "services": {"web": web}, "volumes": {"data": {}}}
+        self.file.write_text(json.dumps(stack))
+        return version
+
+
+def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker: bool, stackd: Stackd) -> None:
     with (
         _engine(network.hosts[0]) if on_docker else contextlib.nullcontext() as engine,
-        cluster_of(1, engines=[engine], network=network, home=home) as cluster,
+        cluster_of(1, engines=[engine], network=network, home=home, started=False) as cluster,
     ):
-        cluster.form(1)
         node = cluster[0]
+        if stackd.tree is not None:
+            node.program = ("env", f"PYTHONPATH={stackd.tree}", *node.program)
+        cluster.start()
+        cluster.form(1)
         if engine is None:
             node.load_image(_image())
-        _measure_replicas(samples, node)
-        if engine is not None:
-            _measure_crashes(samples, engine)
-        _remove_stack(node)
+        if not REPLICA_PARTS.isdisjoint(samples.parts):
+            _measure_replicas(samples, node, Shop(home, stackd.defaults, {"ports": [f"{PORT}:8000"]}))
         _stackd(node, "node", "update", "--entry", "on", "self")
-        route = {"x-stackd": {"route": {"host": SITE, "port": 8000, "tls": "off"}}}
-        _measure_usual(samples, node.host_of, 80, lambda keys: _apply(node, keys | route))
+        site = Site(node.host_of, 80)
+        shop = Shop(home, stackd.defaults, {"x-stackd": {"route": {"host": SITE, "port": 8000, "tls": "off"}}})
+        apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
+        _measure_usual(samples, site, shop, apply)
+        if "rollback" in samples.parts:
+            roll_back = partial(_stackd, node, "rollback", "shop", "--yes")
+            _measure_rollback(samples, site, shop, apply, partial(apply, code=FAILED_EXIT_CODE), roll_back)
+        if "application" in samples.parts and stackd.tree is None:
+            _remove_stack(node)
+            application = ExampleApplication(home, node.load_image)
+            application.measure(samples, site, partial(_stackd, node, "apply", "-f", application.folder, "--yes"))
 
 
-def _measure_replicas(samples: Samples, node: ClusterNode) -> None:
-    def deploy(replicas: int, **update: Any) -> None:
+def _measure_replicas(samples: Samples, node: ClusterNode, shop: Shop) -> None:
+    def write(replicas: int, **update: Any) -> str:
         check = {"test": CHECK, "interval": "10s", "start_period": "1m"}
         settings = {"replicas": replicas, "update_config": {"order": "start-first", **update}}
-        _apply(node, {"ports": [f"{PORT}:8000"], "healthcheck": check, "deploy": settings})
+        return shop.write({"healthcheck": check, "deploy": settings})
 
-    timing = partial(samples.timing_with_visitors, host=node.host_of, port=PORT)
-    deploy(FEW, monitor="1ns")
-    for _ in samples.rounds:
+    def release(name: str, version: str) -> None:
+        with samples.timing_release(name, Site(node.host_of, PORT), version):
+            apply()
+
+    apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
+    write(FEW, monitor="1ns")
+    apply()
+    for _ in _rounds_with_many(samples):
         _remove_stack(node)
+        write(MANY)
         with samples.timing("create_10"):
-            deploy(MANY)
-        with timing("release_10"):
-            deploy(MANY)
-        samples.add_memory([node.pid])
-        with timing("fast_release_10"):
-            deploy(MANY, parallelism=FAST_BATCH, monitor="1ns")
-    deploy(FEW, parallelism=FAST_BATCH, monitor="1ns")
-    for _ in samples.rounds:
-        with timing("release_3"):
-            deploy(FEW)
+            apply()
+        if "release-10" in samples.parts:
+            release("release_10", write(MANY))
+            samples.add_memory([node.pid])
+        if "fast-release" in samples.parts:
+            release("fast_release_10", write(MANY, parallelism=FAST_BATCH, monitor="1ns"))
+    if "release-3" in samples.parts or "crash" in samples.parts:
+        write(FEW, parallelism=FAST_BATCH, monitor="1ns")
+        apply()
+    if "release-3" in samples.parts:
+        for _ in samples.rounds:
+            release("release_3", write(FEW))
+    if "crash" in samples.parts and node.engine is not None:
+        _measure_crashes(samples, node.engine)
+    _remove_stack(node)
+
+
+def _rounds_with_many(samples: Samples) -> range:
+    """Return the rounds that begin by creating ten replicas, which the releases of ten need too."""
+    if {"create", "release-10", "fast-release"}.isdisjoint(samples.parts):
+        return range(0)
+    return samples.rounds
 
 
 def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
@@ -164,33 +188,47 @@ def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
             cluster.deploy(changed, replicas=replicas, batch=batch, proof_seconds=proof_seconds)
 
         deploy(FEW, proof_seconds=0)
-        for _ in samples.rounds:
+        for _ in _rounds_with_many(samples):
             cluster.remove()
             with samples.timing("create_10"):
                 deploy(MANY)
-            with samples.timing("release_10"):
-                deploy(MANY)
-            cluster.settle()
-            samples.add_memory(cluster.daemons())
-            with samples.timing("fast_release_10"):
-                deploy(MANY, FAST_BATCH, proof_seconds=0)
-        deploy(FEW, FAST_BATCH, proof_seconds=0)
-        for _ in samples.rounds:
-            cluster.settle()
-            with samples.timing("release_3"):
-                deploy(FEW)
+            if "release-10" in samples.parts:
+                with samples.timing("release_10"):
+                    deploy(MANY)
+                cluster.settle()
+                samples.add_memory(cluster.daemons())
+            if "fast-release" in samples.parts:
+                with samples.timing("fast_release_10"):
+                    deploy(MANY, FAST_BATCH, proof_seconds=0)
+        if "release-3" in samples.parts:
+            deploy(FEW, FAST_BATCH, proof_seconds=0)
+            for _ in samples.rounds:
+                cluster.settle()
+                with samples.timing("release_3"):
+                    deploy(FEW)
 
 
 def measure_compose(samples: Samples, network: Network, home: Path) -> None:
     (host,) = network.hosts
     with _engine(host) as engine:
 
-        def release(keys: dict[str, Any]) -> None:
-            file = _stack_file(home, keys | {"ports": [f"{PORT}:8000"]})
-            command = ["docker-compose", "--progress=quiet", "-f", str(file), "up", "--wait"]
+        def compose(file: Path, *arguments: str) -> None:
+            command = ["docker-compose", "--progress=quiet", "-f", str(file), *arguments]
             subprocess.run(command, env=os.environ | {"DOCKER_HOST": engine.url}, check=True, timeout=TIMEOUT_SECONDS)
 
-        _measure_usual(samples, host, PORT, release)
+        site = Site(host, PORT)
+        shop = Shop(home, Stackd().defaults, {"ports": [f"{PORT}:8000"]})
+        up = partial(compose, shop.file, "up", "--wait")
+        _measure_usual(samples, site, shop, up)
+        if "rollback" in samples.parts:
+            _measure_rollback(samples, site, shop, up, partial(compose, shop.file, "up", "--detach"), up)
+        if "application" in samples.parts:
+            application = ExampleApplication(home, lambda image: engine.docker("load", data=image))
+            # nginx looks web up only at its start, and Compose may give the new container another address.
+            restarted = "depends_on: {web: {condition: service_started, restart: true}}"
+            application.edit("depends_on: [web]", f'{restarted}\n    ports: ["{PORT + 1}:80"]')
+            up = partial(compose, application.folder / "compose.yaml", "up", "--detach")
+            application.measure(samples, Site(host, PORT + 1), up)
 
 
 def measure_swarm(samples: Samples, network: Network, _home: Path) -> None:
@@ -204,7 +242,7 @@ def measure_swarm(samples: Samples, network: Network, _home: Path) -> None:
 
         check = ("--health-cmd", CHECK, "--health-interval=10s", "--health-start-period=1m")
         create = partial(service, "create", "--name=web", *check)
-        for size in (MANY, FEW):
+        for size in _release_sizes(samples):
             create(f"--replicas={size}", "--update-order=start-first", IMAGE)
             for _ in samples.rounds:
                 # Swarm completes an update just as its command returns, which would put the next one "out of sequence".
@@ -212,9 +250,10 @@ def measure_swarm(samples: Samples, network: Network, _home: Path) -> None:
                 with samples.timing(f"release_{size}"):
                     service("update", f"--env-add=RELEASE={time.time()}", "web")
             engine.docker("service", "rm", "web")
-        engine.docker("network", "create", "--driver=overlay", "shop")
-        create(f"--replicas={FEW}", "--network=shop", "--endpoint-mode=dnsrr", IMAGE)  # a virtual IP would need IPVS
-        _measure_crashes(samples, engine)
+        if "crash" in samples.parts:
+            engine.docker("network", "create", "--driver=overlay", "shop")
+            create(f"--replicas={FEW}", "--network=shop", "--endpoint-mode=dnsrr", IMAGE)  # a virtual IP would need IPVS
+            _measure_crashes(samples, engine)
         engine.docker("swarm", "leave", "--force")
 
 
@@ -234,7 +273,7 @@ def measure_nomad(samples: Samples, network: Network, home: Path) -> None:
             run(group | {"Count": size, "Tasks": [task | {"Env": {"RELEASE": release}, "Resources": {"MemoryMB": 32}}]})
 
         release = "first"
-        for size in (FEW, MANY):
+        for size in sorted(_release_sizes(samples)):
             deploy(size, release)
             for _ in samples.rounds:
                 release = str(time.time())
@@ -242,13 +281,41 @@ def measure_nomad(samples: Samples, network: Network, home: Path) -> None:
                     deploy(size, release)
 
 
-def _measure_usual(samples: Samples, host: Host, port: int, release: Callable[[dict[str, Any]], None]) -> None:
+def _release_sizes(samples: Samples) -> list[int]:
+    return [size for size in (MANY, FEW) if f"release-{size}" in samples.parts]
+
+
+def _measure_usual(samples: Samples, site: Site, shop: Shop, deploy: Callable[[], None]) -> None:
     """Release one replica without a health check or update settings: first without data, then with a volume."""
-    for name, volumes in (("usual", []), ("usual_data", ["data:/data"])):
-        release({"volumes": volumes})
+    for part, keys in (("usual", {}), ("usual-data", DATA)):
+        if part not in samples.parts:
+            continue
+        shop.write(keys)
+        deploy()
         for _ in samples.rounds:
-            with samples.timing_with_visitors(name, host, port):
-                release({"volumes": volumes})
+            with samples.timing_release(part.replace("-", "_"), site, shop.write(keys)):
+                deploy()
+
+
+def _measure_rollback(
+    samples: Samples,
+    site: Site,
+    shop: Shop,
+    deploy: Callable[[], None],
+    deploy_broken: Callable[[], None],
+    roll_back: Callable[[], None],
+) -> None:
+    """Take the usual service down with a release that crashes, and roll it back. With its data, neither system does that."""
+    working = shop.write(DATA)
+    deploy()
+    for _ in samples.rounds:
+        site.wait_until_served()
+        shop.write(DATA | {"command": BROKEN_PROGRAM})
+        deploy_broken()
+        time.sleep(1)  # the broken program has exited
+        shop.write(DATA, working)
+        with samples.timing_first_response("rollback", site, working):
+            roll_back()
 
 
 def _measure_crashes(samples: Samples, engine: PrivateDockerd) -> None:
@@ -273,33 +340,23 @@ def _engine(host: Host) -> Iterator[PrivateDockerd]:
         yield engine
 
 
-def _stack_file(home: Path, keys: dict[str, Any]) -> Path:
-    """Write the next release for stackd or Compose, with further `keys` of the service."""
-    web = {"image": IMAGE, "environment": [f"RELEASE={time.time()}"], **keys}
-    stack = {"name": "shop", "x-stackd": {"defaults": "1.2"}, "services": {"web": web}, "volumes": {"data": {}}}
-    file = home / "shop.yaml"
-    file.write_text(json.dumps(stack))
-    return file
-
-
-def _stackd(node: ClusterNode, *arguments: str | Path) -> None:
+def _stackd(node: ClusterNode, *arguments: str | Path, code: int = 0) -> None:
     result = node.cli(*arguments, seconds=TIMEOUT_SECONDS)
-    if result.code:
-        raise RuntimeError(result.out + result.err)
-
-
-def _apply(node: ClusterNode, keys: dict[str, Any]) -> None:
-    _stackd(node, "apply", "-f", _stack_file(node.home, keys), "--yes")
+    if result.code != code:
+        raise RuntimeError(f"stackd exited with {result.code}: {result.out}{result.err}")
 
 
 def _remove_stack(node: ClusterNode) -> None:
-    _stackd(node, "stack", "rm", "shop")
+    if node.services():
+        _stackd(node, "stack", "rm", "shop")
     node.eventually(lambda: not node.history("") and not node.containers(), "the stack's tasks are gone")
 
 
-SYSTEMS: dict[str, tuple[Callable[[Samples, Network, Path], None], tuple[str, ...]]] = {
-    "stackd-builtin": (partial(measure_stackd, on_docker=False), ("haproxy",)),
-    "stackd-docker": (partial(measure_stackd, on_docker=True), ("haproxy", "dockerd")),
+Measure = Callable[[Samples, Network, Path], None]
+
+SYSTEMS: dict[str, tuple[Measure, tuple[str, ...]]] = {
+    "stackd-builtin": (partial(measure_stackd, on_docker=False, stackd=Stackd()), ("haproxy",)),
+    "stackd-docker": (partial(measure_stackd, on_docker=True, stackd=Stackd()), ("haproxy", "dockerd")),
     "kubernetes": (measure_kubernetes, (*DAEMONS, "kubectl", "containerd", "openssl", "/usr/lib/cni/bridge")),
     "compose": (measure_compose, ("docker-compose", "dockerd")),
     "swarm": (measure_swarm, ("dockerd",)),
@@ -310,9 +367,8 @@ TIMER_BOUND = ("swarm", "nomad")
 """Systems that spend nearly all their time waiting for timers. They run at the same time; each of the others runs alone."""
 
 
-def _run(samples: Samples) -> bool:
+def _run(samples: Samples, measure: Measure) -> bool:
     """Measure one system on a new host, and return whether that worked."""
-    measure, _ = SYSTEMS[samples.system]
     try:
         with samples.timing("whole_run"), tempfile.TemporaryDirectory() as home, network_of_hosts(1) as network:
             measure(samples, network, Path(home))
@@ -330,21 +386,70 @@ def _print_figures(found: dict[str, Samples]) -> None:
         for system, value in results.items():
             if system.startswith("stackd") and peer in results:
                 ratio(f"{name}_over_{peer}", value, results[peer], system=system, target=target)
+    for system, ours in found.items():
+        if system.startswith("stackd") and "compose" in found:
+            _print_extra_wait(ours, found["compose"])
+        if _base_of(system) in found:
+            _print_changes(ours, found[_base_of(system)])
 
 
-def main(arguments: Sequence[str] = ()) -> int:
+def _print_extra_wait(ours: Samples, compose: Samples) -> None:
+    if "usual_answers" in ours.values and "usual_answers" in compose.values:
+        extra = ours.result("usual_answers") - compose.result("usual_answers")
+        figure("usual_answers_after_compose", extra, "s", system=ours.system, target=USUAL_EXTRA_SECONDS)
+
+
+def _print_changes(ours: Samples, base: Samples) -> None:
+    for name in ours.values:
+        if name in base.values and ours.is_cost(name) and name != "whole_run":
+            ratio(f"{name}_over_base", ours.result(name), base.result(name), system=ours.system)
+
+
+def _base_of(system: str) -> str:
+    return f"base-{system}"
+
+
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="everyday", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="measurements for each median (default: %(default)s)")
     parser.add_argument("--timer-rounds", type=int, default=1, help="the same for Swarm and Nomad (default: %(default)s)")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
+    parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd, except for the application")
+    parser.add_argument("--base-defaults", default="1.2", help="its `defaults` line (default: %(default)s)")
     options = parser.parse_args(arguments)
     if missing := {program for name in options.systems for program in SYSTEMS[name][1] if not shutil.which(program, path=PATH)}:
         parser.error(f"not installed: {', '.join(sorted(missing))}")
-    found = {name: Samples(name, options.timer_rounds if name in TIMER_BOUND else options.rounds) for name in options.systems}
+    return options
+
+
+def main(arguments: Sequence[str] = ()) -> int:
+    options = _parse(arguments)
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
+        base = Stackd(options.base_defaults, Path(directory))
+        compile_sources(PROJECT)
+        if options.base:
+            export(options.base, Path(directory))
+        measures: dict[str, Measure] = {}
+        for name in options.systems:
+            measures[name] = SYSTEMS[name][0]
+            if options.base and name.startswith("stackd"):
+                measures[_base_of(name)] = partial(measure_stackd, on_docker=name == "stackd-docker", stackd=base)
+        return _run_all(measures, options)
+
+
+def _run_all(measures: dict[str, Measure], options: argparse.Namespace) -> int:
+    found = {
+        name: Samples(name, options.timer_rounds if name in TIMER_BOUND else options.rounds, options.parts) for name in measures
+    }
+
+    def run(name: str) -> bool:
+        return _run(found[name], measures[name])
+
     try:
-        worked = [_run(samples) for name, samples in found.items() if name not in TIMER_BOUND]
+        worked = [run(name) for name in measures if name not in TIMER_BOUND]
         with ThreadPoolExecutor() as pool:
-            worked += pool.map(_run, [samples for name, samples in found.items() if name in TIMER_BOUND])
+            worked += pool.map(run, [name for name in measures if name in TIMER_BOUND])
     finally:
         _print_figures(found)
     return int(not all(worked))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import math
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -15,15 +16,42 @@ from tests.support.hosts.dockerd import wait_until
 from tests.support.hosts.namespaces import Host
 
 SITE = "shop.test"
-PAGE = "hello"
-PER_SECOND = 20
 PATIENCE_SECONDS = 30
 
 
 class Visit(NamedTuple):
+    """One request. `version` is the release that has answered it, or "" if it has failed."""
+
     sent: float
     ended: float
-    is_served: bool
+    version: str
+
+    @property
+    def is_served(self) -> bool:
+        return bool(self.version)
+
+
+class Site(NamedTuple):
+    """A web site whose page says `Version NUMBER`, and the rate of its visitors."""
+
+    host: Host
+    port: int
+    per_second: int = 20
+
+    def visit(self) -> Visit:
+        """Send one request. The calling thread must be in the host's network namespace."""
+        sent = time.monotonic()
+        version = ""
+        connection = http.client.HTTPConnection(self.host.address, self.port, timeout=PATIENCE_SECONDS)
+        with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
+            connection.request("GET", "/", headers={"Host": SITE})
+            response = connection.getresponse()
+            if response.status == http.client.OK and (found := re.search(r"Version (\d+)", response.read().decode())):
+                version = found[1]
+        return Visit(sent, time.monotonic(), version)
+
+    def wait_until_served(self) -> None:
+        self.host.call(lambda: wait_until(lambda: self.visit().is_served, PATIENCE_SECONDS, "the site does not respond"))
 
 
 def longest_wait(visits: list[Visit]) -> float:
@@ -36,33 +64,30 @@ def longest_wait(visits: list[Visit]) -> float:
     return longest
 
 
+def first_response(visits: list[Visit], version: str) -> float:
+    """Return the time of a version's first response, or infinity."""
+    return min((visit.ended for visit in visits if visit.version == version), default=math.inf)
+
+
 @contextlib.contextmanager
-def visitors(host: Host, port: int) -> Iterator[list[Visit]]:
-    """Wait until the site responds. Then send requests during the block, and after it until a new one is served."""
+def visitors(site: Site) -> Iterator[list[Visit]]:
+    """Send requests during the block, and after it until a new one is served."""
     visits: list[Visit] = []
     over = threading.Event()
 
     def arrive() -> None:
-        with ThreadPoolExecutor(PER_SECOND * PATIENCE_SECONDS) as pool:
-            while not over.wait(1 / PER_SECOND):
-                pool.submit(lambda: visits.append(_visit(host, port)))
+        with ThreadPoolExecutor(site.per_second * PATIENCE_SECONDS) as pool:
+            while not over.wait(1 / site.per_second):
+                pool.submit(lambda: visits.append(site.visit()))
 
-    host.call(lambda: wait_until(lambda: _visit(host, port).is_served, PATIENCE_SECONDS, "the site does not respond"))
     thread = threading.Thread(target=arrive)
-    host.call(thread.start)
+    site.host.call(thread.start)
     try:
         yield visits
         end = time.monotonic()
-        wait_until(lambda: any(one.is_served and one.sent > end for one in visits), PATIENCE_SECONDS, "the site stays down")
+        wait_until(
+            lambda: any(visit.is_served and visit.sent > end for visit in visits), PATIENCE_SECONDS, "the site stays down"
+        )
     finally:
         over.set()
         thread.join()
-
-
-def _visit(host: Host, port: int) -> Visit:
-    sent, is_served = time.monotonic(), False
-    connection = http.client.HTTPConnection(host.address, port, timeout=PATIENCE_SECONDS)
-    with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
-        connection.request("GET", "/", headers={"Host": SITE})
-        is_served = connection.getresponse().read().strip() == PAGE.encode()
-    return Visit(sent, time.monotonic(), is_served)
