@@ -60,7 +60,8 @@ class WatchedContainer:
         self.stale = False
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
-        self.health = container.health or self.health
+        if not self.health or container.health in ("healthy", "unhealthy"):  # an event may have overtaken this result
+            self.health = container.health
         self.pid = container.pid
         self.stop_signal = container.stop_signal
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from stackd.agent.executor.docker.engine.events import ContainerWatch
-from stackd.agent.executor.docker.engine.records import ContainerEvent
+from stackd.agent.executor.docker.engine.records import ContainerEvent, parse_container
 from stackd.base.time import Instant
 
 
@@ -30,6 +30,16 @@ def test_docker_event_tracker_keeps_the_exit_code_after_the_container_is_removed
     watch.event(event("die", exit_code=3))
     watch.event(event("destroy"))
     assert (watched.ended, watched.gone, watched.exit_code) == (True, True, 3)
+
+
+def test_a_late_inspect_result_does_not_undo_a_health_event() -> None:
+    state = {"Status": "running", "Pid": 7, "ExitCode": 0, "OOMKilled": False, "Error": "", "Health": {"Status": "starting"}}
+    starting = parse_container({"Id": "c1", "Config": {}, "State": state | {"FinishedAt": "0001-01-01T00:00:00Z"}})
+    watch = ContainerWatch()
+    watched = watch.track("c1")
+    watch.event(event("health", health="healthy"))
+    watched.update(starting)
+    assert watched.health == "healthy"
 
 
 def test_reconnecting_to_docker_marks_cached_container_state_stale_and_wakes_waiters() -> None:
