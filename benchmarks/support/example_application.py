@@ -87,7 +87,7 @@ class ExampleApplication:
 
 
 def _version_module(version: str) -> bytes:
-    return f'VERSION = "{version}"\n'.encode()
+    return (EXAMPLE / "documents/__init__.py").read_text().replace('VERSION = "1"', f'VERSION = "{version}"').encode()
 
 
 def _poll(is_done: Callable[[], bool], failure: str) -> None:
