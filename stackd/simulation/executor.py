@@ -105,7 +105,7 @@ class FakeController:
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
-    async def prestart(self) -> None:
+    async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
 
     async def set_forwarding(self, is_open: bool) -> None:

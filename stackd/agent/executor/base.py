@@ -179,11 +179,12 @@ class Controller(Protocol):
         """
         ...
 
-    async def prestart(self) -> None:
+    async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do the part of a container's start that runs none of its programs, while the task waits for the task that it replaces
         to stop.
 
-        This is an optional speed-up, so errors must not fail the task.
+        This is an optional speed-up, so errors must not fail the task. `starts_soon` also allows work that lasts only for a
+        moment. The call then undoes it, unless it is cancelled first.
         """
         ...
 

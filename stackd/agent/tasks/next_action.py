@@ -21,6 +21,7 @@ class Operation(enum.Enum):
     PREPARE = enum.auto()
     PREPARE_AGAIN = enum.auto()
     HOLD_READY = enum.auto()
+    EXPECT_START = enum.auto()
     START = enum.auto()
     WATCH = enum.auto()
     STOP = enum.auto()
@@ -91,7 +92,13 @@ class Surroundings(NamedTuple):
 
 
 def next_action(
-    state: TaskState, desired: TaskState, presence: Presence, orders: LocalOrders, node: Surroundings
+    state: TaskState,
+    desired: TaskState,
+    presence: Presence,
+    orders: LocalOrders,
+    node: Surroundings,
+    *,
+    starts_soon: bool = False,
 ) -> Operation | Wait:
     """Return the operation that a task needs now, or the reason why it waits."""
     if presence is Presence.UNKNOWN:
@@ -126,6 +133,8 @@ def next_action(
             return Wait.VOLUME
         case Step.HOLD_READY | Step.START if presence is Presence.LOST:
             return Wait.INPUTS if node.missing_inputs() else Operation.PREPARE_AGAIN
+        case Step.HOLD_READY if starts_soon:
+            return Operation.EXPECT_START
         case Step.HOLD_READY:
             return Operation.HOLD_READY
         case Step.START:

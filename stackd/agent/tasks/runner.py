@@ -198,7 +198,9 @@ class TaskRunner:
             await self._perform(self._next_action())
 
     def _next_action(self) -> Operation | Wait:
-        return next_action(self.status.state, self.assignment.desired, self._operations.presence, self._orders, self._node)
+        task = self.assignment
+        presence = self._operations.presence
+        return next_action(self.status.state, task.desired, presence, self._orders, self._node, starts_soon=task.starts_soon)
 
     async def _perform(self, action: Operation | Wait) -> None:
         """Run one action of the task, retrying transient errors until it finishes or the desired state calls for another."""
@@ -248,6 +250,9 @@ class TaskRunner:
                 await self._operations.prepare_again()
             case Operation.HOLD_READY:
                 await self.controller.prestart()
+                await _until_cancelled()
+            case Operation.EXPECT_START:
+                await self.controller.prestart(starts_soon=True)
                 await _until_cancelled()
             case Operation.START:
                 await self._operations.start()

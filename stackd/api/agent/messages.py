@@ -62,6 +62,7 @@ class Assignment(Record):
     - `checks_host`: a running task is to stop for this one, so reject it if the host's ports or devices rule out its start.
     - `checks_program`: do the same if its program or user is missing. Only an unproven version needs that.
     - `stops_before`: the full names of the services whose tasks wait for this one if both are stopping.
+    - `starts_soon`: its desired state is expected to become RUNNING in a moment.
     """
 
     id: TaskId
@@ -96,6 +97,7 @@ class Assignment(Record):
     checks_host: bool = False
     checks_program: bool = False
     stops_before: tuple[str, ...] = ()
+    starts_soon: bool = False
 
     @property
     def name(self) -> str:

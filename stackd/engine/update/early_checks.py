@@ -63,7 +63,7 @@ def expected_check_interval(spec: TaskSpec, of_image: Duration) -> Duration:
 
 def first_check_delay(view: View, task: Task, interval: Duration) -> Duration:
     """Return the least time for which a started task waits for the health check that makes it RUNNING."""
-    if not interval or not _runs_on_docker(view, task):
+    if not interval or not runs_on_docker(view, task):
         return Duration(0)
     return Duration(SECOND) if task.early_check is EarlyCheck.RUN else interval
 
@@ -72,7 +72,7 @@ def _may_start(task: Task | None) -> bool:
     return task is not None and task.desired is TaskState.RUNNING and bool(task.node_id)
 
 
-def _runs_on_docker(view: View, task: Task) -> bool:
+def runs_on_docker(view: View, task: Task) -> bool:
     node = view.node_statuses.get(task.node_id)
     return node is not None and "docker" in node.description.executors
 
@@ -80,7 +80,7 @@ def _runs_on_docker(view: View, task: Task) -> bool:
 def _is_eligible(view: View, task: Task) -> bool:
     """Return True if a task's node can make early checks, and its spec doesn't set the pace of its first checks itself."""
     node, row = view.node_statuses.get(task.node_id), view.specs.get(task.spec)
-    if node is None or row is None or not _runs_on_docker(view, task) or LEVEL_7_SPECS not in node.description.features:
+    if node is None or row is None or not runs_on_docker(view, task) or LEVEL_7_SPECS not in node.description.features:
         return False
     if 0 < view.status_of(task.id).check_interval_ns <= SHORT_INTERVAL:
         return False

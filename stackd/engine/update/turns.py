@@ -23,6 +23,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.update.fitness import Fitness
+from stackd.engine.update.next_turns import announce_next_turns
 from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import Allowance, is_missing
@@ -63,6 +64,7 @@ class Turns:
         wanted = max(self._allowance.turns, 0) + ahead - sum(one.prepared is not None for one in waiting)
         for one in draft.budgeted(self._service.id, [one for one in waiting if not one.new and one.is_up][: max(wanted, 0)]):
             self._prepare(one)
+        announce_next_turns(self._slots, self._rollout, replicas, waiting)
 
     def _adopt_prepared(self, outdated: Sequence[Replica]) -> None:
         """Take over the tasks that an earlier update has prepared, unless they rely on the resources of a task that stays."""

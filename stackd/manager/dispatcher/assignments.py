@@ -297,6 +297,7 @@ class NodeAssignments:
             early_check_ports=task.early_check_ports,
             finish_time_ns=finish_time(self._view, task),
             is_withdrawn=task.is_withdrawn,
+            starts_soon=task.starts_soon,
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
 
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.base.time import Instant
+from stackd.base.time import MILLISECOND, MINUTE, Instant
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Healthcheck
+from tests.integration.docker.test_container_networks import with_overlay
 from tests.support.builders.docker import a_context, shell
 
 if TYPE_CHECKING:
@@ -104,5 +106,58 @@ def test_container_started_early_with_its_program_blocked_leaves_nothing_behind_
                 await task.remove()
             assert bench.containers() == []
             assert await executor.known_tasks() == ()
+
+    run(scenario)
+
+
+def with_check(test: str) -> TaskContext:
+    check = Healthcheck(test=("CMD-SHELL", test), interval_ns=200 * MILLISECOND, start_period_ns=MINUTE)
+    program = shell("echo begun; ip -o address | grep -q 10.9.0.2 && touch /ready; exec sleep 1000000")
+    return desired_ready(with_overlay(a_context(program, healthcheck=check), {"front": "10.9.0.2"}))
+
+
+@pytest.mark.parametrize("event", ["its turn comes", "its turn is late", "the daemon restarts", "its check passes"])
+def test_container_with_a_health_check_is_started_anew_unless_it_has_waited_only_briefly(
+    bench: DockerHarness, run: Run, monkeypatch: pytest.MonkeyPatch, event: str
+) -> None:
+    monkeypatch.setattr("stackd.agent.executor.docker.controller.BRIEF_WAIT_SECONDS", 1 if event == "its turn is late" else 60)
+    context = with_check("true" if event == "its check passes" else "test -e /ready")
+
+    def state() -> dict[str, Any]:
+        return bench.dockerd.inspect(bench.containers()[0])["State"]  # type: ignore[no-any-return]
+
+    async def prestart(task: Controller) -> str:
+        """Let the task wait until the event, and return the time of its container's start."""
+        await task.prepare()
+        await task.prestart()
+        assert not await task.pid()
+        waiting = asyncio.ensure_future(task.prestart(starts_soon=True))
+        while not (waiting.done() or await task.pid()):
+            await asyncio.sleep(0.02)
+        if event == "its turn is late":
+            await waiting
+            assert not await task.pid()
+        while event == "its check passes" and len(state()["Health"]["Log"]) < 2:
+            await asyncio.sleep(0.1)
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        assert await read_lines(task) == []
+        return str(state()["StartedAt"])
+
+    async def scenario() -> None:
+        async with contextlib.AsyncExitStack() as daemon:
+            task = await daemon.enter_async_context(bench.task(context))
+            since = await prestart(task)
+            if event == "the daemon restarts":
+                while not state()["Health"]["Log"]:
+                    await asyncio.sleep(0.1)
+                await daemon.aclose()
+                task = await daemon.enter_async_context(bench.task(context))
+                await task.adopt()
+            await task.start()
+            await wait_for_output(task)
+            assert state()["Health"]["Status"] == "healthy"
+            assert (state()["StartedAt"] == since) is (event == "its turn comes")
+            await task.remove()
 
     run(scenario)

@@ -10,6 +10,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
@@ -32,7 +34,7 @@ from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.container_log import ContainerLog
 from stackd.agent.executor.docker.creation import ContainerCreation
 from stackd.agent.executor.docker.dropped_limits import dropped_limits
-from stackd.agent.executor.docker.early_checks import passes_early
+from stackd.agent.executor.docker.early_checks import CheckPauses, passes_early
 from stackd.agent.executor.docker.engine.attach import DockerAttachment
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_api import ContainerResponse
@@ -41,6 +43,7 @@ from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.exec import DockerExec
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.docker.prestart import BRIEF_WAIT_SECONDS, may_wait_briefly
 from stackd.agent.executor.docker.revival import keep_stopped
 from stackd.agent.executor.docker.start_checks import check_ports
 from stackd.agent.executor.docker.volume_options import mismatched_volumes
@@ -87,6 +90,7 @@ class DockerController:
         self._unannounced: ContainerInfo | None = None
         """The container, if it was adopted and Docker can't tell whether it was ready by then."""
         self._prestart_task: asyncio.Task[None] | None = None
+        self._prestarted_at = -math.inf
         self._started_container: ContainerInfo | None = None
         """The container's inspect data from when Docker last started it. Its PID and addresses stay valid while it runs."""
 
@@ -121,14 +125,36 @@ class DockerController:
         handle, mounts = await self._creation.prepare(), self._context.spec.container.mounts
         return replace(handle, mismatched_volumes=await mismatched_volumes(self._engine, mounts))
 
-    async def prestart(self) -> None:
+    async def prestart(self, *, starts_soon: bool = False) -> None:
         """Start the container with its program blocked, if possible, while the task waits for the one that it replaces to stop.
         The Docker call is never cancelled: later operations wait for it.
         """
-        if self._creation.may_prestart and self._creation.is_fresh:
-            await self._wait_pending()
-            self._prestart_task = asyncio.get_running_loop().create_task(self._prestart())
-            await asyncio.shield(self._prestart_task)
+        await self._wait_pending()
+        if not self._creation.is_fresh:
+            return
+        if self._creation.may_prestart:
+            await self._run_to_its_end(self._prestart())
+        elif starts_soon and self._creation.may_prestart_briefly:
+            with contextlib.suppress(TaskFault):  # `start` reports a lasting error
+                await self._prestart_briefly()
+
+    async def _prestart_briefly(self) -> None:
+        """Start a container with a health check, and end it again unless its turn comes in time."""
+        container = await self._container.find()
+        if container is None or not may_wait_briefly(container.check):
+            return
+        await self._run_to_its_end(self._prestart())
+        await asyncio.sleep(BRIEF_WAIT_SECONDS)
+        await self._run_to_its_end(self._undo_prestart())
+
+    async def _undo_prestart(self) -> None:
+        with contextlib.suppress(TaskFault):  # `start` and `stop` try again
+            await self._kill_prestarted(await self._container.find())
+
+    async def _run_to_its_end(self, work: Coroutine[None, None, None]) -> None:
+        """Run a part of `prestart` that a cancellation doesn't interrupt. The next operation waits for it."""
+        self._prestart_task = asyncio.get_running_loop().create_task(work)
+        await asyncio.shield(self._prestart_task)
 
     async def _prestart(self) -> None:
         """Start the container and connect its networks, while stackd's entrypoint wrapper keeps its program from running.
@@ -140,6 +166,7 @@ class DockerController:
             if container is not None:
                 await self._host.container_networks.connect(self._context, container)
                 self._started_container = container
+                self._prestarted_at = time.monotonic()
         except Exception as error:  # `start` will hit the same error and report it
             log.info(
                 "failed to start a container in advance, it will start normally: task=%s error=%s",
@@ -261,6 +288,9 @@ class DockerController:
             await self._host.migration.wait_for_swarm_tasks(task.assignment.service)
             if container is not None and container.has_shared_ports:
                 await ports.reserve(task.id, task.assignment.service, task.spec)
+            if container is not None and self._has_waited_too_long(container):
+                await self._kill_prestarted(container)
+                container = await self._container.find()
             if container is not None and container.ended:
                 self._host.watch.forget(container.id)  # it will be started again
             if container is None or not container.running:
@@ -272,6 +302,14 @@ class DockerController:
                 self._host.container_networks.abort_start(task.id)
             raise
         return self._started_container or container
+
+    def _has_waited_too_long(self, container: ContainerInfo) -> bool:
+        """Return True if a container must be started anew, because its health check has been running without the program."""
+        if not container.running or not container.health:
+            return False
+        if self._host.watch.track(container.id).health in ("healthy", "unhealthy"):
+            return True
+        return time.monotonic() - self._prestarted_at > BRIEF_WAIT_SECONDS
 
     async def _start(self) -> ContainerInfo | None:
         """Start the container and return its inspect data."""
@@ -432,7 +470,10 @@ class DockerController:
         check = self._context.spec.container.healthcheck
         start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
         if early or start_interval:
-            probe = passes_early(self._engine, self._container, start_interval, partial(self._is_reachable, early_ports))
+            pauses = CheckPauses(lambda: bool(reachable_ports(self.listeners(watched.pid))))
+            probe = passes_early(
+                self._engine, self._container, start_interval, partial(self._is_reachable, early_ports), pauses
+            )
             await self._wait_for_probe(watched, on_oom_kills, probe, or_healthy=True)
         else:
             await self._wait_until(watched, on_oom_kills, lambda: watched.health == "healthy")

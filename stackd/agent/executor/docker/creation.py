@@ -29,7 +29,7 @@ from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.image_platform import check_image_platform
 from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
-from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
+from stackd.agent.executor.docker.prestart import has_no_outside_effects, image_has_health_check, may_prestart
 from stackd.agent.executor.docker.start_checks import check_devices, check_program
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.templates import expand_templates
@@ -46,6 +46,8 @@ class ContainerCreation:
         """True from the container's creation by this object until its start, so its state is known without an inspect."""
         self.may_prestart = False
         """True if the container may be started early, with its program blocked until the task is due to start."""
+        self.may_prestart_briefly = False
+        """True if nothing but a health check keeps it from being started early."""
         self._host = host
         self._engine = host.engine
         self._context = context
@@ -70,6 +72,7 @@ class ContainerCreation:
             is_early = context.assignment.desired is TaskState.READY and start_gate.gate_binary() is not None
             shared = self._host.ports.ports_to_share(context.spec, context.assignment.service)
             self.may_prestart = is_early and may_prestart(context.spec, shared)
+            self.may_prestart_briefly = is_early and connects and has_no_outside_effects(context.spec, shared)
             if connects or self.may_prestart:
                 files = (*files, *await asyncio.to_thread(self._host.container_networks.create_start_gate, context))
         joined = await (self._owner_network() if context.spec.network_of else self._host.networks.join(context))

@@ -29,9 +29,38 @@ FIRST_PAUSE_SECONDS = 0.2
 MARGIN_SECONDS = 0.2
 """Time before Docker's next check by which an early one must have ended."""
 
+LOOK_SECONDS = 0.04
+"""Time between looks at the sockets of a program that has yet to listen. A look is far cheaper than a check."""
+
+LOOKS_MAX = 250
+
+
+class CheckPauses:
+    """The pauses between a container's early checks. The one in which its program begins to listen ends at once."""
+
+    def __init__(self, is_listening: Callable[[], bool]) -> None:
+        self._is_listening = is_listening
+        self._looks_left = LOOKS_MAX
+
+    async def pause(self, seconds: float) -> None:
+        """Wait for the next check. A longer time than stackd's own is the user's pace, and stays as it is."""
+        now = asyncio.get_running_loop().time
+        end = now() + seconds
+        while self._looks_left and seconds <= STARTUP_INTERVAL_SECONDS and now() + LOOK_SECONDS < end:
+            await asyncio.sleep(LOOK_SECONDS)
+            self._looks_left -= 1
+            if self._is_listening():
+                self._looks_left = 0
+                return
+        await asyncio.sleep(end - now())
+
 
 async def passes_early(
-    engine: DockerEngine, container: TaskContainer, start_interval: float, may_check: Callable[[ContainerInfo], bool]
+    engine: DockerEngine,
+    container: TaskContainer,
+    start_interval: float,
+    may_check: Callable[[ContainerInfo], bool],
+    pauses: CheckPauses,
 ) -> bool:
     """Check the container until it passes. Return False if the result is left to Docker, for example because a check hangs.
 
@@ -41,7 +70,7 @@ async def passes_early(
     pause, took = start_interval or FIRST_PAUSE_SECONDS, MARGIN_SECONDS
     with contextlib.suppress(TaskFault, CommandFailed, TimeoutError):
         while True:
-            await asyncio.sleep(pause)
+            await pauses.pause(pause)
             info = await container.find()
             if info is None or (check := resolve_health_check(info.check)) is None or check.start_interval:
                 break

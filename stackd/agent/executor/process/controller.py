@@ -162,7 +162,7 @@ class ProcessController:
             raise
         return self._handle()
 
-    async def prestart(self) -> None:
+    async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing: without Docker there is no start-up work to do in advance, because the task's namespaces and filesystem
         were set up when it was created.
         """

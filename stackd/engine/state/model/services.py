@@ -242,6 +242,8 @@ class Task(Record, tag="task"):
     """The time since which it runs on only until its dependents have stopped, or 0 (`slots.dependent_waits`)."""
     is_suspended: Annotated[bool, since(9)] = False
     """True while it may not start, because its replica has stopped before a database (`orchestrate.suspension`)."""
+    starts_soon: Annotated[bool, since(9)] = False
+    """True once its turn in an update is about to begin (`update.next_turns`)."""
 
     @property
     def key(self) -> str:

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
+from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart, may_wait_briefly
+from stackd.base.time import MINUTE, SECOND
 from stackd.spec.stack import Healthcheck, Mount, MountType, NetworkAttachment, Port
 from tests.support.builders.docker import a_context
 
@@ -40,3 +41,19 @@ def test_image_health_check_is_detected_so_that_its_container_is_not_started_ear
     assert not image_has_health_check({"Healthcheck": {"Test": ["NONE"]}})
     assert not image_has_health_check({"Healthcheck": None})
     assert not image_has_health_check({})
+
+
+@pytest.mark.parametrize(
+    ("times", "expected"),
+    [
+        ({}, True),
+        ({"interval_ns": 10 * SECOND}, True),
+        ({"interval_ns": SECOND, "start_period_ns": MINUTE}, True),
+        ({"interval_ns": SECOND}, False),
+        ({"interval_ns": 10 * SECOND, "retries": 1}, False),
+    ],
+)
+def test_container_waits_for_its_turn_only_if_its_health_check_can_spare_the_time(
+    times: dict[str, int], expected: bool
+) -> None:
+    assert may_wait_briefly(Healthcheck(test=("CMD", "true"), **times)) is expected

@@ -1,0 +1,59 @@
+"""Tells Docker nodes which prepared tasks are about to get their turn, so that they can start the containers (design/062).
+
+This is only a hint. No program starts because of it, and a node undoes its work if the turn doesn't come.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stackd.base.levels import field_level
+from stackd.base.time import MILLISECOND, Duration, Instant
+from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.readiness import has_proof, stable_at, takes_over_at
+from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.state.model import Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.update.early_checks import runs_on_docker
+from stackd.engine.update.replicas import Phase, Replica
+from stackd.spec.stack import UpdateOrder
+
+NOTICE = Duration(500 * MILLISECOND)
+"""Time before a turn at which its node is told. Docker takes about that long to start a container."""
+
+
+def announce_next_turns(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], waiting: Sequence[Replica]) -> None:
+    """Set `starts_soon` of the tasks that follow the turns which are about to end. `waiting` is in the order of the turns.
+
+    A container without a health check needs no notice, because it can wait for any time. With stop-first, a task also waits
+    for its predecessor's exit, whose time is unknown.
+    """
+    draft = slots.draft
+    config = update_config_of(slots.service, rollout)
+    if config.order is not UpdateOrder.START_FIRST or config.delay_ns:
+        return
+    if draft.cluster is None or draft.cluster.feature_level < field_level(Task, "starts_soon"):
+        return
+    for end, replica in zip(_expected_ends(slots, rollout, replicas), waiting, strict=False):
+        task = replica.prepared
+        if task is None or task.starts_soon or task.order is UpdateOrder.STOP_FIRST or not runs_on_docker(draft, task):
+            continue
+        if end - NOTICE <= draft.now:
+            replica.new = slots.change(task, starts_soon=True)
+        else:
+            draft.wake(Instant(end - NOTICE), slots.service.id)
+
+
+def _expected_ends(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> list[Instant]:
+    """Return the times, earliest first, at which the tasks that have passed their health check will end their turns."""
+    draft = slots.draft
+    service = slots.service
+    watched = [(replica.slot, replica.new) for replica in replicas if replica.new and replica.phase is Phase.WATCHED]
+    ends = sorted(takes_over_at(draft, service, slot, task) for slot, task in watched if is_checked(draft, task))
+    if not ends or has_proof(draft, rollout):
+        return ends
+    if any(replica.phase is Phase.STARTING for replica in replicas):
+        return []
+    proven_at = max(stable_at(draft, service, slot, task) for slot, task in watched)
+    return [max(end, proven_at) for end in ends]
