@@ -17,7 +17,9 @@ from tests.support.images import applications
 from tests.support.images.archives import entry, layer
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "stacks" / "documents"
-VISITORS_PER_SECOND = 10
+VISITORS_PER_SECOND = 5
+"""Each request opens a database connection, so more would slow down the system that keeps serving."""
+
 TIMEOUT_SECONDS = 120
 POLL_SECONDS = 0.1
 
