@@ -29,6 +29,7 @@ from stackd.engine.admit.inputs import (
     ReportTasks,
     Wake,
 )
+from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.reported_data import assumed_data, shared_folders
@@ -223,8 +224,18 @@ class ForecastRun:
         if operation is Step.WAIT and service is not None and service.settings.job_timeout_ns:
             duration = Duration(min(duration, service.settings.job_timeout_ns // 2))  # jobs are assumed to complete
         if operation is Step.START and not task.iteration:
-            duration = Duration(duration + first_check_delay(self._store.view, task, self._check_interval(task)))
+            duration = Duration(duration + self._readiness_delay(task))
         return _STATE_AFTER[operation], duration
+
+    def _readiness_delay(self, task: Task) -> Duration:
+        """Return the least time from a task's start until it is ready: its first health check, or its loading time."""
+        view = self._store.view
+        if interval := self._check_interval(task):
+            return first_check_delay(view, task, interval)
+        service = view.services.get(task.service_id)
+        if service is None or (awaited := awaited_ports(view, service, task)) is None:
+            return Duration(0)
+        return awaited.loading_ns
 
     def _check_interval(self, task: Task) -> Duration:
         """Return the interval of a task's health check, or 0. A new image is assumed to have the check of the running one."""

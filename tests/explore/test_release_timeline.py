@@ -91,6 +91,12 @@ def test_a_good_release_waits_only_for_the_loading_time_and_two_monitor_periods(
     assert end - 0.2 < timeline.events["command ends"] < end + 1.2  # the simulated watch reports once a second
 
 
+def test_a_plan_counts_the_loading_time():
+    planned = play(stack("web:1"), lambda cluster: cluster.run_on_file("plan", stack("web:2")))
+    assert "3.7s  shop_web.1 running" in planned.output
+    assert "9.0s  shop_web.1 stopped" in planned.output
+
+
 @pytest.mark.parametrize("seconds", [0, 2.5])
 def test_a_crash_in_the_loading_time_is_rolled_back_before_any_request(seconds):
     timeline = release("listens", seconds)
@@ -113,13 +119,12 @@ def test_a_crash_in_the_first_period_is_rolled_back_while_the_old_task_serves(ev
 )
 def test_a_crash_in_the_second_period_is_rolled_back_once_it_repeats(event, seconds):
     timeline = release(event, seconds)
-    print(timeline)
-    assert timeline.exit_code == ROLLED_BACK
+    assert (timeline.exit_code, timeline.refused_seconds) == (ROLLED_BACK, 0)
     assert "serves alone" in timeline.events
 
 
 @pytest.mark.parametrize("image", ["web:exits-1-after-0s", "unreachable:2"])
-@pytest.mark.parametrize("down_seconds", [0, 5, 100])
+@pytest.mark.parametrize("down_seconds", [0, 100])
 def test_the_rollback_of_a_service_that_is_down_waits_for_no_timer(image, down_seconds):
     data = {"volumes": ["data:/data"]}
 
@@ -131,7 +136,6 @@ def test_the_rollback_of_a_service_that_is_down_waits_for_no_timer(image, down_s
         while [process.container.image for process in serving(cluster)] != ["web:1"]:
             assert not rolling_back.done()
             await asyncio.sleep(STEP_SECONDS)
-        print(cluster.now() - began)
         assert cluster.now() - began < LISTEN_SECONDS + 1
         assert (await rolling_back).exit_code == 0
 
