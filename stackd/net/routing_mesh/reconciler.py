@@ -216,6 +216,8 @@ class RoutingMeshReconciler:
         if desired.path_mtu != self._paths.limit or (desired.tunnel is not None) != self.uses_tunnel:
             self._paths.limit = desired.path_mtu
             self._check_device_at = 0.0
+        if self._routed is not None and self._routed[0] != desired.here:
+            self._check_device_at = 0.0
         is_check_due = count_repairs or time.monotonic() >= self._check_device_at  # frequent updates must not postpone it
         if has_device and not is_check_due and (desired.here, destinations) == self._routed:
             # Only ports have changed. Reading routes and interfaces would wait for the kernel, which exiting tasks keep busy.

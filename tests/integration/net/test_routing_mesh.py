@@ -218,3 +218,14 @@ def test_routing_mesh_answers_the_tailnet_and_the_node_beside_tailscales_rules(t
     testbed.mesh({1: 1})
     assert testbed.responses(3, entry.address) == {f"b {laptop.address}": 1}
     assert testbed.responses(0, "127.0.0.1") == {f"b {entry.address}": 1}
+
+
+def test_routing_mesh_gives_up_the_former_address_of_its_host(testbed: MeshTestbed) -> None:
+    testbed.mesh({1: 1})
+    host, other = testbed.hosts[:2]
+    testbed.send(0, json.dumps({"here": "240.83.0.1", "hosts": ["240.83.0.1", other.address], "ports": {}}))
+
+    def addresses() -> list[str]:
+        return host.run("ip", "-4", "-brief", "address", "show", "stackd-mesh").split()[2:]
+
+    until(lambda: addresses() == ["240.83.0.1/32"], "the device has only the new address")
