@@ -33,6 +33,7 @@ settings:
   audit_days: 30
   history: 7
   path_mtu: 1400
+  encrypt_traffic: false
   addresses: {{pools: [10.64.0.0/12], mask_length: 22}}
   allow: [/srv/, /data]
   backup: {{to: offsite, schedule: "0 5 * * *"}}
@@ -302,7 +303,7 @@ def test_a_plan_lists_entries_without_their_secrets():
     async def story(cluster):
         cluster.commit(FILES | {CLUSTER_FILE: EVERYTHING})
         plan = await cluster.plan()
-        assert {"+ create users.ann  (.stackd-cluster.yaml:33)", "    password: (hidden)"} <= set(plan.outline)
+        assert {"+ create users.ann  (.stackd-cluster.yaml:34)", "    password: (hidden)"} <= set(plan.outline)
         assert not any(secret in repr(plan) for secret in (WORD, STACK_KEY))
 
     play_managed(story)
