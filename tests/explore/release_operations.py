@@ -117,6 +117,11 @@ async def release_image_that_only_the_worker_can_run(run):
     await commit(run, run.release._replace(build=Build(number, "crash"), worker=Build(number)))
 
 
+@listed_operation("broken-build")
+async def release_code_that_cannot_be_built(run):
+    await release(run, "unbuildable")
+
+
 @listed_operation("crash-loop")
 async def release_crash_loop(run):
     """Commit a build that passes for good, and let it crash several times."""

@@ -123,6 +123,8 @@ class Shape:
     members: str = ""
     """The form of a replicated database: `slots` or `group`."""
     on_docker: bool = False
+    is_built: bool = False
+    """The source builds the images of the application, and has a builder."""
     reverts: bool = False
     gate: str = ""
     prelude: tuple[str, ...] = ()
@@ -163,7 +165,8 @@ class Shape:
         if release.secret:
             stack["secrets"] = {"token": {"file": "./token"}}
             stack["services"]["web"]["secrets"] = ["token"]
-        files = {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
+        files = _as_built(stack["services"]) if self.is_built else {}
+        files |= {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
         if release.secret:
             files[f"{STACK}/token"] = release.secret
         if release.partner:
@@ -235,6 +238,8 @@ class Shape:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
         if self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
+        if self.is_built:
+            rules |= {"build": True}
         if self.line == "1.3":
             return rules  # its line chooses the revert
         return rules | {"on_failure": "revert" if self.reverts else "keep"}
@@ -248,6 +253,15 @@ def _as_members(web, form):
     web |= {"deploy": web["deploy"] | {"replicas": 1}, "x-stackd": {"update": web["x-stackd"]["update"] | {"group": "db"}}}
     services = {f"web-{one}".removesuffix("-1"): web | {"volumes": [f"data-{one}:/srv"]} for one in numbers}
     return {"services": services, "volumes": {f"data-{one}": {"name": f"data-{one}"} for one in numbers}}
+
+
+def _as_built(services):
+    """Replace each service's image with a `build` section, and return the Dockerfiles. Each has only that image's name."""
+    files = {}
+    for name, service in services.items():
+        files[f"{STACK}/{name}/Dockerfile"] = service.pop("image")
+        service["build"] = name
+    return files
 
 
 def _restarted(service):
@@ -394,12 +408,22 @@ SHAPES = {
             has_migration=True,
             reverts=True,
         ),
+        _small(
+            "built",
+            "crash broken-build git-revert readme retry stack-rollback",
+            is_built=True,
+            has_migration=True,
+            has_neighbour=True,
+            reverts=True,
+            names_commit=True,
+        ),
         _small("applying", "crash git-revert redeploy stack-rollback service-rollback", is_applied=True, reverts=True),
         _small("retrying", "unlucky redeploy retry stack-rollback", replicas=2, is_applied=True),
         _pair("pair", "both-good git-revert empty retry partner-rollback"),
         _pair("pair-window", "open-window", gate="window"),
         _pair("pair-approval", "approve retry", gate="approval"),
         _pair("pair-staged", "staging-only", has_staging=True),
+        _pair("pair-built", "stack-rollback", has_staging=True, is_built=True),
         _application(),
     )
 }

@@ -17,17 +17,20 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.admit.inputs import RemoveNode, UpdateNode
+from stackd.engine.admit.inputs import RecordBuild, RecordBuildFailure, RemoveNode, UpdateNode
+from stackd.engine.state.builds import Build as BuildRow
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes import ENTRY_LABEL
-from stackd.engine.state.status import ListeningSocket
+from stackd.engine.state.source_builds import wanted_builds
+from stackd.engine.state.status import ListeningSocket, SourceStatus
 from stackd.engine.state.tag_lookups import TagLookup
-from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, RevisionState
+from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, PushedImage, RevisionState
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
+from stackd.manager.core.controller import Controller
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.notify.pending import statuses_due, with_statuses
@@ -37,6 +40,7 @@ from stackd.notify.commit_status import Outcome
 from stackd.simulation.cluster import PACE, SimulatedCluster
 from stackd.simulation.host import ImageBehaviour
 from stackd.simulation.loop import VirtualClock
+from stackd.spec.build_recipe import built_name, is_built_name
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
@@ -45,6 +49,7 @@ from tests.explore.shapes import NEIGHBOUR, SOURCE, Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
 from tests.support.builders.planned_source import text_tree
 
+_BUILDER = Principal(kind=PrincipalKind.NODE, name="builder")
 _USER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="operator"))
 _NEVER = 1e6
 
@@ -83,6 +88,9 @@ class MemoryRepository:
         commit = hashlib.sha1(b"%d" % len(self._commits)).hexdigest()
         self._commits[commit] = files
         return commit
+
+    def file(self, commit, path):
+        return self._commits[commit][path]
 
     def _snapshot(self, commit, environment):
         commit = commit or next(reversed(self._commits))
@@ -207,7 +215,23 @@ class SimulatedWorld:
         self._killed = asyncio.get_running_loop().create_future()
         self._routes = RouteTable(writer.view, key.open_blob)
         writer.listen(lambda changes: self._on_entry(writer, changes))
+        if self._shape.is_built:
+            return sources.controller, Controller("builder", partial(self._build, writer), (BuildRow, SourceStatus))
         return (sources.controller,)
+
+    async def _build(self, writer):
+        """Act as the sources' builder, which takes no time. An image's name says which program it has."""
+        for source in list(writer.view.sources.values()):
+            for build in wanted_builds(writer.view, source):
+                program = self._git.file(build.commit, build.recipe.dockerfile)
+                if _parse_image(program)[1].kind == "unbuildable":
+                    await writer.submit(
+                        RecordBuildFailure(build=build.key, attempt=build.attempt, error="failed", principal=_BUILDER)
+                    )
+                    continue
+                name = built_name(build.stack, program.replace(":", "."))
+                image = PushedImage(name=name, content=program, size_bytes=1, pushed_at=writer.now)
+                await writer.submit(RecordBuild(build=build.key, image=image, principal=_BUILDER))
 
     def _on_entry(self, writer, changes):
         has_new_routes = self._shape.has_route and self._routes.notice(changes)
@@ -425,5 +449,7 @@ def _definition(container, settings):
 
 
 def _parse_image(image):
+    if is_built_name(image):
+        image = image.partition(":")[2].replace(".", ":")
     role, _, tag = image.partition(":")
     return role, Build.parse(tag)
