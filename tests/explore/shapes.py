@@ -423,7 +423,15 @@ SHAPES = {
         _pair("pair-window", "open-window", gate="window"),
         _pair("pair-approval", "approve retry", gate="approval"),
         _pair("pair-staged", "staging-only", has_staging=True),
-        _pair("pair-built", "stack-rollback", has_staging=True, is_built=True),
+        _small(
+            "built-staged",
+            "crash broken-build partner-good partner-crash stack-rollback",
+            is_built=True,
+            has_staging=True,
+            has_partner=True,
+            reverts=True,
+            names_commit=True,
+        ),
         _application(),
     )
 }

@@ -26,6 +26,8 @@ SCENARIOS = {
     "pipeline stop good start": "a commit for a stopped stack runs its migration only at the start",
     "canary good +stop start": "a stop doesn't strand a canary",
     "data stop start": "a stopped database keeps its data",
+    "built good crash stack-rollback broken-build retry": "built images return, and a broken build changes nothing",
+    "built-staged broken-build partner-good good stack-rollback": "production runs the images that staging has built",
     "pipeline wrong": "a failed smoke test reverts the release",
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",

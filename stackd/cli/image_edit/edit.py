@@ -26,6 +26,7 @@ from stackd.spec.decoding import decoded
 from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import nearest
+from stackd.spec.resolve.built_images import builds_in
 from stackd.util.files import write_atomic
 
 _VARIABLE_WITHOUT_DEFAULT = re.compile(r"\$\{?(\w+)\b(?!:?[-+])")
@@ -93,6 +94,7 @@ def prepare_edit(request: ImageRequest) -> ImageEdit:
     replacements: dict[Path, list[Replacement]] = defaultdict(list)
     for stack, images in zip(stacks, wanted, strict=True):
         for service, new in images.items():
+            _check_not_built(stack, service)
             found = _replacement(stack, service, new)
             files.add(path := Path(found.file).resolve())
             if stack.images[service] != new:
@@ -195,6 +197,16 @@ def _check_matches(
     hint = f'did you mean "{near}"?' if near and near != repository else "run `stackd config -f FILE` to see a stack's images"
     message = f"cannot set the image: {which} in {', '.join(request.paths)} uses {repository}"
     raise StackdError("image.set.unused", "; ".join((message, *map(str, unread))), hint=hint)
+
+
+def _check_not_built(stack: LocalStack, service: str) -> None:
+    """Raise StackdError if a source builds the service, so that its tag has no effect."""
+    if stack.loaded.around.source_builds and service in builds_in(stack.loaded.document):
+        message = f"cannot set the image of {stack.name}_{service}: its source builds it from the commit"
+        hint = "push the code instead, or set `build: false` for this stack in .stackd.yaml"
+        raise StackdError(
+            "image.set.built", message, position=stack.loaded.sources.position(f"services.{service}.build"), hint=hint
+        )
 
 
 def _replacement(stack: LocalStack, service: str, image: str) -> Replacement:

@@ -11,8 +11,10 @@ from stackd.engine.admit import inputs
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.persistent_volumes import kept_volume_name
 from stackd.engine.state.status import Holder, Volume, VolumeBackup
+from stackd.engine.state.values import PushedImage
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.manager.rebuild.data import DataForecast
+from stackd.spec.build_recipe import built_name
 from tests.support.builders.live_manager import NODE
 from tests.support.builders.managed_cluster import ADMIN, STAGING_KEY, play_managed, sealed
 from tests.support.builders.planned_source import app
@@ -125,5 +127,22 @@ def test_host_folders_and_anonymous_volumes_without_backups_are_missing():
             live.put(Volume(name=name, node_id=NODE, target=target, since=1, holders=(Holder(service="shop_web", slot=1),)))
         folder, anonymous = DataForecast(live, cluster.view, {}).results()
         assert ("folders: [/srv/db]" in folder.fix, "named volume at /cache" in anonymous.fix) == (True, True)
+
+    play_managed(story)
+
+
+def test_a_built_image_is_missing_unless_its_source_has_a_builder():
+    async def story(cluster):
+        await export_with(
+            cluster, {".stackd.yaml": "build: true", "shop.yaml": "services: {web: {build: src}}", "src/Dockerfile": ""}
+        )
+        (build,) = cluster.manager.view.builds.values()
+        image = PushedImage(name=built_name("shop", "1"), content="c", size_bytes=1, pushed_at=cluster.manager.writer.now)
+        await cluster.run(inputs.RecordBuild, build=build.key, image=image)
+        await export_with(cluster)
+        assert "stackd sync --build" in (await cluster.gaps())[f"image {image.name}"]
+        source = replace(cluster.manager.view.sources[build.source], builder="host1")
+        await cluster.run(inputs.PutSource, source=source, with_credentials=True)
+        assert f"image {image.name}" not in await cluster.gaps()
 
     play_managed(story)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from stackd.api.control.builds import BUILD_ORDERS, FAIL_BUILD, PUSH_BUILD, BuildsRequest, FailBuildRequest, PushBuildRequest
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.service import STATUS
+from stackd.api.control.sources import HotfixRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.base.errors import StackdError
@@ -20,8 +21,10 @@ from stackd.engine.admit.inputs import (
     ApproveSource,
     PutSource,
     PutUser,
+    RaiseLevel,
     RecordBuild,
     RecordBuildFailure,
+    RegisterNode,
     RemoveSource,
     ReportClusterRestore,
     SetImages,
@@ -31,16 +34,19 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state import built_images
 from stackd.engine.state.built_images import expired_built_images
 from stackd.engine.state.data_history import data_history
+from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import wanted_builds
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
+from stackd.engine.state.values import BUILDS_LEVEL, SYSTEM, Principal, PrincipalKind, PushedImage, SourceKind, UserRole
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.images.retention import retained_images
 from stackd.manager.sources.build_handlers import BuildHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.hotfixes import HotfixHandlers
 from stackd.spec.build_recipe import built_name
 from tests.explore import virtual_cli
 from tests.explore.world import Command
-from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.engine import a_node
+from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.auth.test_stack_limits import CI
 
@@ -518,5 +524,61 @@ def test_a_promoted_rebuild_needs_its_own_approval():
         assert project.image() == image("1", "shop-staging")
         await project.approve()
         assert project.image() == image("patched", "shop-staging")
+
+    play(story)
+
+
+def test_a_hotfix_needs_code_that_one_of_the_sources_has_built():
+    async def story(manager):
+        project = await pipeline(manager, "promote: stack,")
+        source = project.sources["main"]
+        handlers = HotfixHandlers(manager.writer, source.planner, source.deployer())
+        commit = await source.branch("hotfix", {"shop/src/code": "2"})
+        request = HotfixRequest(source="main", stacks=("shop",), ref=commit, commit=commit)
+        assert await project.refusal(handlers.deploy_hotfix(request, ANN)) == "source.waits"
+        await project.push({"shop/src/code": "2", "README": "merged"})
+        await project.build("2", "staging")
+        assert project.image() == image("1", "shop-staging")
+        await handlers.deploy_hotfix(request, ANN)
+        await project.poll()
+        assert project.image() == image("2", "shop-staging")
+
+    play(story)
+
+
+def test_builds_are_refused_until_all_managers_know_them():
+    async def story(manager):
+        await manager.submit(RaiseLevel(level=BUILDS_LEVEL - 1))
+        await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
+        source = PlannedSource(manager)
+        source.commit(FILES)
+        with pytest.raises(StackdError, match="not every manager supports"):
+            await source.sync()
+        source.commit({".stackd.yaml": "{build: true, on_error: skip-stack}"})
+        with pytest.raises(StackdError, match="skipped stack shop"):
+            await source.sync()
+        assert list(source.images()) == ["blog"]
+
+    play(story)
+
+
+def test_an_image_is_for_the_platform_of_most_nodes_while_any_node_has_that():
+    async def story(manager):
+        async def register(number, machine):
+            description = replace(project.view.node_statuses[NODE].description, hostname=f"host{number}", arch=machine)
+            await manager.submit(RegisterNode(id=f"node{number}", description=description, node=a_node(number)))
+            await project.poll(0)
+
+        project = Project(manager)
+        await project.add("main")
+        project.sources["main"].commit(FILES)
+        await register(1, "aarch64")
+        await project.build("1")
+        assert project.view.specs[manager.service().spec].spec.container.platform == "linux/arm64"
+        await register(2, "x86_64")
+        await register(3, "x86_64")
+        assert not project.waits()
+        await register(1, "x86_64")
+        assert [build.recipe.platform for build in project.wanted()] == ["linux/amd64"]
 
     play(story)

@@ -79,6 +79,11 @@ def test_only_the_tag_changes_wherever_it_is_written(stackd, layout, encoding):
         ({"stack.yaml": WEB % "shop/web:${A:-${B:-1}}"}, (), "nested"),
         ({"stack.yaml": WEB % "shop/web:v$T", ".env": "T=1"}, (), "no value of T"),
         ({"stack.yaml": WEB % "shop/web:1\n  job: {image: 'shop/web:${T:?}'}"}, (), "image of shop_job"),
+        (
+            {"stack.yaml": "services: {web: {image: 'shop/web:1', build: .}}", ".stackd.yaml": "build: true"},
+            (),
+            "source builds it",
+        ),
         ({"stack.yaml": "services: ["}, (), "invalid YAML"),
     ],
 )

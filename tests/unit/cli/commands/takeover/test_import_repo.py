@@ -338,3 +338,33 @@ services:
         "stackd image push shop-mail-worker",
         "stackd image push shop-web",
     ]
+
+
+def test_builds_are_turned_on_except_for_a_pipelines_stack_and_one_that_cannot_be_built(stackd, tmp_path):
+    stacks = {
+        "shop/compose.yaml": "services: {web: {build: ., restart: always}}",
+        "keys/compose.yaml": "services: {web: {build: {context: ., ssh: [default]}, image: keys, restart: always}}",
+        "swarm/stack.yaml": "services: {web: {build: ., image: 'registry.test/web:1', deploy: {replicas: 2}}}",
+        "plain/compose.yaml": "services: {web: {image: nginx, restart: always}}",
+    }
+    dockerfiles = {f"{name}/Dockerfile": "FROM scratch" for name in ("shop", "keys", "swarm")}
+    checkout, report = imported(stackd, tmp_path, stacks | dockerfiles)
+    assert report["settings"]["build"] is True
+    exceptions = {name: rules["build"] for name, rules in report["settings"]["stacks"].items() if "build" in rules}
+    assert exceptions == {"keys": False, "swarm": False}
+    assert [command for command in report["commands"] if command.startswith("stackd image")] == ["stackd image push keys"]
+    assert report["commands"][-2:] == ["stackd source add NAME --git URL --builder NODE", "stackd sync NAME --wait"]
+    assert "builds are off: cannot build keys_web: build.ssh" in stackd("import", "repo", str(checkout.path)).out
+    checked = stackd("validate", "--git", "-f", str(checkout.path))
+    assert checked.code == 0
+    assert "shop/compose.yaml" not in checked.out + checked.err
+    (checkout.path / ".stackd.yaml").write_text("build: true")
+    refused = stackd("validate", "--git", "-f", str(checkout.path))
+    assert refused.code == 1
+    assert "build.ssh is not supported" in refused.out + refused.err
+
+
+def test_a_build_argument_from_an_ignored_env_file_is_a_variable_to_commit(stackd, tmp_path):
+    files = {".gitignore": ".env", ".env": "VERSION=1", "Dockerfile": "FROM scratch"}
+    _, report = imported(stackd, tmp_path, files | {"compose.yaml": "services: {web: {build: {context: ., args: [VERSION]}}}"})
+    assert report["stacks"][0]["variables"] == ["VERSION"]
