@@ -25,7 +25,7 @@ def built_image_name(stack: str, service: str) -> str:
     return re.sub("[-_]+", "-", f"{stack}-{service}".lower())
 
 
-def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProblems, *, warns: bool) -> StackDocument:
+def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProblems, *, warns: bool = True) -> StackDocument:
     """Return `document` with the images that `docker compose build` produces. `warns` says that they must be provided.
 
     They are never pulled, because a registry's image of that name, such as `mongo-express`, would be an unrelated one.
