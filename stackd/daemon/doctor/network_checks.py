@@ -87,7 +87,7 @@ def check_probes(nodes: Sequence[NodeView], problems: Sequence[ProblemView]) -> 
         return
     probed = {name: sum(path in one.probed for one in nodes) for path, name in PATH_NAMES.items()}
     paths = [f"{name} ({count} nodes)" for name, count in probed.items() if count > 1]
-    if paths and not any(one.code == "net.path.blocked" for one in problems):
+    if paths and not any(one.code in ("net.path.blocked", "net.path.narrow") for one in problems):
         yield Finding(name="probes", level=Level.OK, message=f"packets arrive through {', '.join(paths)}")
     if unprobed := [one.hostname for one in nodes if not one.probed]:
         yield Finding(

@@ -7,9 +7,11 @@ from itertools import islice
 
 from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, ProblemView
 from stackd.api.views.problems import CLEAR_TEXT
-from stackd.engine.state.values import NodeDescription, NodeWarning
+from stackd.engine.state.node_addresses import is_public, reported_addresses
+from stackd.engine.state.values import NarrowSender, NodeDescription, NodeWarning
 from stackd.net.firewall.commands import Firewall
-from stackd.net.probes.advice import carrier_of, how_to_open, port_of
+from stackd.net.overlay.path_mtu import SIZES
+from stackd.net.probes.advice import carrier_of, how_to_cross_nat, how_to_open, port_of
 from stackd.net.probes.paths import OVERLAY
 
 MAX_SENDERS_SHOWN = 3
@@ -25,15 +27,50 @@ def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
     silent = (host for report in description.paths if report.path == OVERLAY for host in report.silent)
     carrier = carrier_of(OVERLAY, description)
     for host in islice(silent, MAX_SENDERS_SHOWN):
+        why = "a firewall blocks the traffic, or the other node is down"
+        advice = how_to_open(carrier, firewall, host)
+        if carrier == OVERLAY and _needs_nat(description, host):
+            why = f"{name} is behind NAT, and its router doesn't forward the port, or the other node is down"
+            advice = how_to_cross_nat(name, firewall, host)
         yield ProblemView(
             level=KNOW,
             kind=NETWORK_PROBLEM,
             code="net.path.blocked",
             subject=name,
             what=f"{name} receives nothing from {host} on {port_of(carrier)}/udp",
-            why="a firewall blocks the traffic, or the other node is down",
-            next=f"if the other node is up, {how_to_open(carrier, firewall, host)}",
+            why=why,
+            next=f"if the other node is up, {advice}",
         )
+    narrow = [sender for report in description.paths for sender in report.narrow]
+    if worst := min(narrow, key=lambda sender: sender.passing_bytes, default=None):
+        yield narrow_path_problem(name, worst.host, worst)
+
+
+def _needs_nat(description: NodeDescription, other: str) -> bool:
+    """Return True if a node has only private addresses of the IP version of another node's public one."""
+    reported = reported_addresses(description.features) or ()
+    own = [address for address in reported if (":" in address) == (":" in other)]
+    return bool(own) and is_public(other) and not any(map(is_public, own))
+
+
+def narrow_path_problem(receiver: str, sender: str, sizes: NarrowSender, other_pairs: int = 0) -> ProblemView:
+    """Return the problem of a path that loses large packets. `other_pairs` counts the further pairs of nodes with one."""
+    others = f", and on {other_pairs} more of the paths between nodes" if other_pairs else ""
+    why = f"the path's MTU is below {sizes.sent_bytes} bytes, and the largest size that passes is {sizes.passing_bytes}"
+    hint = f"on a manager, run `stackd cluster update --path-mtu {sizes.passing_bytes}`"
+    if not sizes.passing_bytes:
+        why = f"the path's MTU is below {min(SIZES)} bytes, the least that stackd can use"
+        hint = "check the routers, VPNs and firewalls between the hosts for a limit on the size of UDP packets"
+    return ProblemView(
+        level=ACT,
+        kind=NETWORK_PROBLEM,
+        code="net.path.narrow",
+        subject=receiver,
+        what=f"large packets are lost from {sender} to {receiver}{others}",
+        why=why,
+        next=hint,
+        effect="small responses arrive between these nodes, and large ones hang",
+    )
 
 
 def warning_problem(node: str, warning: NodeWarning) -> ProblemView:

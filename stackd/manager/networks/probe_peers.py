@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.base.ids import NodeId
 from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.status import NodeStatus
@@ -33,7 +35,9 @@ class ProbeRing:
 
     def peers_of(self, node: NodeId) -> ProbePeers:
         """Return the nodes with which a node exchanges connectivity probes."""
-        return choose_peers(self._hosts.get(node, ""), self._sorted)
+        peers = choose_peers(self._hosts.get(node, ""), self._sorted)
+        cluster = self._view.cluster
+        return replace(peers, path_mtu=cluster.path_mtu) if cluster is not None else peers
 
 
 def _probing_host(status: NodeStatus | None) -> str:

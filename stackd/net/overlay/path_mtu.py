@@ -85,12 +85,15 @@ class PathMtuCache:
 
     def path_mtu(self, hosts: Collection[str]) -> int:
         """Return the largest packet size that reaches all of these hosts. Blocks briefly to probe unknown paths."""
+        return min(self.path_mtus(hosts).values(), default=min(DEFAULT_MTU, self.limit or DEFAULT_MTU))
+
+    def path_mtus(self, hosts: Collection[str]) -> dict[str, int]:
+        """Return the largest packet size that reaches each of these hosts, and forget all others. Blocks like `path_mtu`."""
         kernel_mtus = {host: kernel_path_mtu(host) for host in hosts}
         changed = {host: size for host, size in kernel_mtus.items() if self._known.get(host, (0, 0))[0] != size}
         found = probe_path_mtus(changed) if changed else {}
         self._known = {host: (size, found.get(host) or self._known[host][1]) for host, size in kernel_mtus.items()}
-        measured = min((size for _, size in self._known.values()), default=DEFAULT_MTU)
-        return min(measured, self.limit or measured)
+        return {host: min(size, self.limit or size) for host, (_, size) in self._known.items()}
 
 
 def kernel_path_mtu(host: str) -> int:

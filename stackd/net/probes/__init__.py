@@ -1,10 +1,11 @@
-"""Probes between nodes: small frames through the same kind of tunnels as the tasks' traffic, to find blocked paths.
+"""Probes between nodes: frames through the same kind of tunnels as the tasks' traffic, to find blocked paths.
 
 A probe is not answered. Each node notes whose probes arrive, so a block is found with its direction
 (docs/design/022-firewalls-and-probes.md).
 
 paths     the paths between nodes, and which nodes probe each other
 tracker   counts the rounds in which a node's probes were missing
+sizes     finds the paths that lose large packets
 channels  sends and receives the frames
 advice    tells users how to open a path
 liveness  tells a silent daemon from a dead host

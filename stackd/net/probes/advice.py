@@ -40,3 +40,14 @@ def how_to_open(path: str, firewall: Firewall, sender: str) -> str:
         inside = open_port(firewall, str(_INSIDE_WIREGUARD[path]), vxlan_port(), "udp")
         advice += f"; if its last rule rejects everything, also run `{inside}`"
     return f"{advice}; check firewalls between the hosts too, such as a cloud's security group"
+
+
+def how_to_cross_nat(node: str, firewall: Firewall, sender: str) -> str:
+    """Return the instruction that lets the VXLAN packets from the address `sender` reach a node behind a NAT router."""
+    advice = (
+        f"run `stackd cluster update --encrypt-traffic` on a manager, so that {node} opens the path itself, or forward "
+        f"{vxlan_port()}/udp to {node} in its router or its cloud's security group"
+    )
+    if firewall.name:
+        advice += f"; its own firewall may also need `{open_port(firewall, sender, vxlan_port(), 'udp')}`"
+    return advice

@@ -9,6 +9,8 @@ from stackd.base.records import Record
 from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH
 from stackd.net.desired_state import TunnelHost
+from stackd.net.overlay.tunnel import inner_mtu, version_of
+from stackd.net.overlay.wireguard import payload_mtu
 from stackd.net.overlay.wireguard_config import tunnel_address
 
 OVERLAY = OVERLAY_PATH
@@ -32,6 +34,8 @@ class ProbePeers(Record):
     tunnel_stage: TunnelStage = TunnelStage.OFF
     tunnel: tuple[TunnelHost, ...] = ()
     """The addresses of all of these nodes inside WireGuard, while the cluster encrypts all traffic or is about to."""
+    path_mtu: int = 0
+    """The cluster's limit for the size of packets between hosts, or 0."""
 
     def destination(self, path: str, host: str) -> str:
         """Return the address to which the VXLAN packets of a path's probes for `host` are sent."""
@@ -40,6 +44,18 @@ class ProbePeers(Record):
         if path == TUNNEL_PATH or self.tunnel_stage.sends_in_tunnel:
             return next((entry.address for entry in self.tunnel if entry.host == host), host)
         return host
+
+    def endpoint(self, host: str) -> str:
+        """Return the real address of the node that is known as `host`."""
+        return next((entry.endpoint for entry in self.tunnel if entry.host == host), host)
+
+    def packet_bytes(self, path: str, path_mtu: int) -> int:
+        """Return the size of a task's largest packet on a path, if the MTU between the hosts is `path_mtu`."""
+        if path == ENCRYPTED:
+            return inner_mtu(payload_mtu(path_mtu), 6)
+        if self.tunnel_stage.sends_in_tunnel:
+            path_mtu = payload_mtu(path_mtu)
+        return inner_mtu(path_mtu, version_of([self.here]))
 
 
 def choose_peers(here: str, hosts: Sequence[str]) -> ProbePeers:

@@ -8,12 +8,16 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import PathReport
 from stackd.net.constants import MESH_DEVICE
+from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.wireguard_config import tunnel_address
 from stackd.net.probes.channels import MeshChannel, TunnelChannel
-from stackd.net.probes.paths import MESH, OVERLAY, PATH_NAMES, ProbePeers
+from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES, ProbePeers
+from stackd.net.probes.sizes import SizeProbe, SizeTracker
 from stackd.net.probes.tracker import ROUND_SECONDS, PathTracker
 from stackd.util.reconciler import ReconcilerThread
 
@@ -25,6 +29,13 @@ class _ProbedPath:
     here: str
     channel: MeshChannel | TunnelChannel
     tracker: PathTracker
+    sizes: SizeTracker
+
+    @property
+    def report(self) -> PathReport | None:
+        if (report := self.tracker.report) is None:
+            return None
+        return replace(report, narrow=tuple(sender for sender in self.sizes.narrow if sender.host not in report.silent))
 
 
 class Prober:
@@ -42,6 +53,8 @@ class Prober:
         self._peers = ProbePeers()
         self._paths: dict[str, _ProbedPath] = {}
         self._errors: dict[str, str] = {}
+        self._measurements = PathMtuCache()
+        self._path_mtus: dict[str, int] = {}
         self._next_round_at = 0.0
         self._thread = ReconcilerThread[ProbePeers]("probes", self._run_round, self._seconds_until_round)
 
@@ -66,6 +79,7 @@ class Prober:
         if time.monotonic() < self._next_round_at:
             return
         self._next_round_at = time.monotonic() + self._round_seconds
+        self._path_mtus = {}
         heard: set[str] = set()
         for path in PATH_NAMES:
             try:
@@ -76,7 +90,7 @@ class Prober:
                     self._errors[path] = str(error)
                     log.info("cannot probe the path to other nodes: path=%s error=%s", path, error)
         self.heard = frozenset(heard)
-        reports = tuple(filter(None, (self._paths[path].tracker.report for path in sorted(self._paths))))
+        reports = tuple(filter(None, (self._paths[path].report for path in sorted(self._paths))))
         if reports != self.reports:
             self.reports = reports
             self._on_change()
@@ -88,12 +102,32 @@ class Prober:
             self._stop(path)
         if is_used:
             if path not in self._paths:
-                self._paths[path] = _ProbedPath(here, self._open_channel(path), PathTracker(path))
+                self._paths[path] = _ProbedPath(here, self._open_channel(path), PathTracker(path), SizeTracker(here))
             probed = self._paths[path]
             heard = probed.channel.exchange(here, hosts)
-            probed.tracker.record_round(hosts, heard)
+            arrived = self._exchange_sizes(path, probed)
+            probed.tracker.record_round(hosts, heard, {probe.host: probe.round for probe in arrived})
             return heard
         return ()
+
+    def _exchange_sizes(self, path: str, probed: _ProbedPath) -> list[SizeProbe]:
+        """Send this round's size probes, and return those that have arrived. The mesh's packets are no larger than these."""
+        if path not in (OVERLAY, ENCRYPTED) or not isinstance(probed.channel, TunnelChannel):
+            return []
+        arrived = probed.channel.sizes.receive()
+        probed.sizes.record_round(self._peers.hosts, arrived)
+        for host in self._peers.hosts:
+            for probe in probed.sizes.probes_for(host, self._path_mtu):
+                packet_bytes = self._peers.packet_bytes(path, probe.size) if probe.size else 0
+                probed.channel.sizes.send(host, probe, packet_bytes)
+        return arrived
+
+    def _path_mtu(self, host: str) -> int:
+        """Return the MTU towards a peer as the networks would measure it. All peers are looked up once in a round."""
+        if not self._path_mtus:
+            self._measurements.limit = self._peers.path_mtu
+            self._path_mtus = self._measurements.path_mtus({self._peers.endpoint(peer) for peer in self._peers.hosts})
+        return self._path_mtus[self._peers.endpoint(host)]
 
     def _open_channel(self, path: str) -> MeshChannel | TunnelChannel:
         if path == MESH:

@@ -73,3 +73,21 @@ def test_connectivity_probes_stop_when_their_network_device_is_gone(probers: dic
     poll_until(lambda: len(prober.reports) == 3, "all paths are probed", 30, str)
     host.run("ip", "link", "delete", "stackd-mesh")
     poll_until(lambda: [one.path for one in prober.reports] == ["encrypted", "overlay"], "the mesh isn't probed", 30, str)
+
+
+def test_path_that_loses_large_packets_and_pings_is_narrow_until_the_setting_fits(probers: dict[Host, Prober]) -> None:
+    sender, receiver = probers
+
+    def expect(wanted: dict[str, list[int]]) -> None:
+        def found() -> dict[str, list[int]]:
+            reports = probers[receiver].reports
+            return {report.path: [narrow.passing_bytes for narrow in report.narrow] for report in reports if not report.silent}
+
+        poll_until(lambda: found() == wanted, f"the passing sizes are {wanted}", 30, lambda: str(found()))
+
+    expect({"encrypted": [], "mesh": [], "overlay": []})
+    receiver.run("nft", "add rule inet cut input meta l4proto icmp drop; add rule inet cut input meta length > 1400 drop")
+    # WireGuard's 80 bytes are left free in the encrypted probes, but this test has no WireGuard to add them.
+    expect({"encrypted": [1480], "mesh": [], "overlay": [1400]})
+    probers[sender].set_peers(ProbePeers(here=sender.address, hosts=(receiver.address,), path_mtu=1400))
+    expect({"encrypted": [], "mesh": [], "overlay": []})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
@@ -50,15 +50,29 @@ ENCRYPTED_PATH = "encrypted"
 MESH_PATH = "mesh"
 
 
+class NarrowSender(Record):
+    """A node whose small probes arrive, but not those for an MTU of `sent_bytes` between the hosts.
+
+    `passing_bytes` is the largest MTU that worked, or 0 if none did.
+    """
+
+    needs_level: ClassVar[int] = 9
+
+    host: str
+    sent_bytes: int
+    passing_bytes: int
+
+
 class PathReport(Record):
     """The result of a node's connectivity probes for one kind of traffic between nodes, such as "overlay" (`net.probes`).
 
     It exists once the node has been sending those probes for a while. `silent` are the addresses of the nodes from which no
-    probes arrive.
+    probes arrive, and `narrow` the nodes from which only small ones do.
     """
 
     path: str
     silent: tuple[str, ...] = ()
+    narrow: Annotated[tuple[NarrowSender, ...], since(9)] = ()
 
 
 class NodeDescription(Record):

@@ -10,10 +10,13 @@ from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.cli.render.nodes import node_table
 from stackd.daemon.doctor.network_checks import check_probes, check_problems
+from stackd.engine.state.blocked_paths import blocked_paths
 from stackd.engine.state.model import Node
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.values import NodeDescription, NodeState, NodeWarning, PathReport, Role
+from stackd.engine.state.tunnel_stage import STAGE, TunnelStage
+from stackd.engine.state.values import NarrowSender, NodeDescription, NodeState, NodeWarning, PathReport, Role
+from stackd.manager.core.local_problems import local_problems
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.nodes import node_view
@@ -95,3 +98,65 @@ def test_limited_networking_on_a_node_is_shown_in_status_and_node_ls_with_cause_
     (problem,) = network_problems(view)
     assert (problem.what, problem.why, problem.next) == ("node node1: it uses the relay", "no nft", "install nftables")
     assert node_table(nodes_of(view), wide=False).endswith("\n\nnode1: it uses the relay: no nft (fix: install nftables)")
+
+
+def at_home(number: int, silent: dict, *features: str, **more) -> NodeStatus:
+    return a_node(number, silent=silent, features=(*OLD, PROBES_FEATURE, "addresses=192.168.1.11", *features), **more)
+
+
+@pytest.mark.parametrize("server", [a_node(1, silent={"overlay": []}), at_home(1, {"overlay": []})], ids=["public", "cloud"])
+def test_node_behind_nat_is_told_to_use_the_tunnel_and_not_to_open_a_firewall_that_it_lacks(server: NodeStatus) -> None:
+    home = at_home(2, {"overlay": [1]})
+    (problem,) = network_problems(view_of(server, home))
+    assert problem.why.startswith("node2 is behind NAT: 192.0.2.2 is its router's address")
+    (own,) = local_problems(home.description)
+    assert own.why.startswith("node2 is behind NAT")
+    for hint in (problem.next, own.next):
+        assert "`stackd cluster update --encrypt-traffic`" in hint
+        assert "ufw" not in hint
+    (with_ufw,) = network_problems(view_of(server, at_home(2, {"overlay": [1]}, firewall="ufw")))
+    assert "`ufw allow from 192.0.2.1 to any port 2377 proto udp`" in with_ufw.next
+
+
+def test_node_whose_own_address_is_in_use_is_not_taken_to_be_behind_nat() -> None:
+    receiver = a_node(2, silent={"overlay": [1]}, features=(*OLD, "addresses=10.0.0.2,192.0.2.2"))
+    problems = [*network_problems(view_of(a_node(1, silent={"overlay": []}), receiver)), *local_problems(receiver.description)]
+    assert ["NAT" in problem.why for problem in problems] == [False, False]
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_two_nodes_behind_nat_are_one_problem(is_encrypted: bool) -> None:
+    stage = [f"{STAGE}{TunnelStage.ON.value}"] * is_encrypted
+    (problem,) = network_problems(view_of(at_home(1, {"overlay": [2]}, *stage), at_home(2, {"overlay": [1]}, *stage)))
+    assert problem.what == "node1 and node2 cannot reach each other for overlay networks"
+    assert problem.why == "both ends are behind NAT, and stackd has no relay"
+    assert problem.next.startswith("forward 2378/udp to one of them")
+    assert ("--encrypt-traffic" in problem.next) is not is_encrypted
+
+
+def test_closed_wireguard_port_of_a_public_node_is_not_blamed_on_the_other_nodes_nat() -> None:
+    stage = f"{STAGE}{TunnelStage.ON.value}"
+    server = a_node(1, silent={"overlay": [2], "encrypted": [2]}, features=(*OLD, stage))
+    (problem,) = network_problems(view_of(server, at_home(2, {"overlay": [1], "encrypted": [1]}, stage)))
+    assert problem.what == "node1 receives nothing from node2 on 2378/udp"
+
+
+def with_narrow_sender(number: int, sender: int, passing_bytes: int) -> NodeStatus:
+    narrow = NarrowSender(host=f"192.0.2.{sender}", sent_bytes=1500, passing_bytes=passing_bytes)
+    status = a_node(number)
+    description = msgspec.structs.replace(status.description, paths=(PathReport(path="overlay", narrow=(narrow,)),))
+    return msgspec.structs.replace(status, description=description)
+
+
+def test_narrow_paths_are_one_problem_whose_command_cures_them_all_and_they_steer_nothing() -> None:
+    view = view_of(with_narrow_sender(1, 2, 1420), with_narrow_sender(2, 1, 1420), with_narrow_sender(3, 1, 1400))
+    (problem,) = network_problems(view)
+    assert problem.what == "large packets are lost from node1 to node3, and on 1 more of the paths between nodes"
+    assert problem.why == "the path's MTU is below 1500 bytes, and the largest size that passes is 1400"
+    assert problem.next == "on a manager, run `stackd cluster update --path-mtu 1400`"
+    assert list(check_probes(nodes_of(view), [problem])) == list(blocked_paths(view)) == []
+
+
+def test_path_that_is_too_narrow_for_the_setting_gets_no_command() -> None:
+    (problem,) = local_problems(with_narrow_sender(1, 2, 0).description)
+    assert (problem.code, "--path-mtu" in problem.next) == ("net.path.narrow", False)

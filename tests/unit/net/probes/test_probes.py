@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import count, islice
+
 import pytest
 
 from stackd.base.time import SECOND
 from stackd.manager.dispatcher.dispatcher import GRACE_HEARTBEATS, HEARTBEAT
 from stackd.net.probes.paths import MAX_PEERS, ProbePeers, choose_peers
-from stackd.net.probes.tracker import ROUND_SECONDS, SILENT_ROUNDS, PathTracker
+from stackd.net.probes.tracker import FLAPPING_ROUNDS, ROUND_SECONDS, SILENT_ROUNDS, STEADY_ROUNDS, PathTracker
 
 
 @pytest.mark.parametrize("size", [1, 2, 33, 34, 100])
@@ -36,3 +38,25 @@ def test_peer_is_silent_after_many_rounds_without_a_probe_and_until_the_next_one
 def test_crashed_node_is_down_before_it_counts_as_silent_and_a_block_is_found_within_30_seconds() -> None:
     assert GRACE_HEARTBEATS * HEARTBEAT / SECOND < (SILENT_ROUNDS - 1) * ROUND_SECONDS
     assert (SILENT_ROUNDS + 1) * ROUND_SECONDS < 30
+
+
+def silence_after_outages(*, restarts: bool = False, pause: int = 5) -> list[int]:
+    """Return for how many rounds a peer is still reported after each of two outages, which are `pause` rounds apart."""
+    tracker = PathTracker("overlay")
+    its_rounds = count()
+    lingering = []
+    for arrives, rounds in ((True, 3), (False, 12), (True, pause), (False, 12), (True, 30)):
+        reported = 0
+        if restarts:
+            its_rounds = count()
+        for its_round in islice(its_rounds, rounds):
+            tracker.record_round("a", "a" * arrives, {"a": its_round} if arrives else {})
+            reported += bool(tracker.report and tracker.report.silent)
+        lingering.append(reported)
+    return [lingering[2], lingering[4]]
+
+
+def test_only_a_flapping_path_must_stay_open_for_a_while_before_it_counts() -> None:
+    assert silence_after_outages() == [0, STEADY_ROUNDS]
+    assert silence_after_outages(pause=FLAPPING_ROUNDS) == [0, 0]
+    assert silence_after_outages(restarts=True) == [0, 0]
