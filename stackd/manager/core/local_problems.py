@@ -56,7 +56,7 @@ def _needs_nat(description: NodeDescription, other: str) -> bool:
 def narrow_path_problem(receiver: str, sender: str, sizes: NarrowSender, other_pairs: int = 0) -> ProblemView:
     """Return the problem of a path that loses large packets. `other_pairs` counts the further pairs of nodes with one."""
     others = f", and on {other_pairs} more of the paths between nodes" if other_pairs else ""
-    why = f"the path's MTU is below {sizes.sent_bytes} bytes, and the largest size that passes is {sizes.passing_bytes}"
+    why = f"probes for an MTU of {sizes.sent_bytes} bytes do not arrive, and the largest that do are for {sizes.passing_bytes}"
     hint = f"on a manager, run `stackd cluster update --path-mtu {sizes.passing_bytes}`"
     if not sizes.passing_bytes:
         why = f"the path's MTU is below {min(SIZES)} bytes, the least that stackd can use"

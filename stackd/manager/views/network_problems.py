@@ -140,12 +140,12 @@ def _double_nat_problem(view: View, blocked: BlockedPath) -> ProblemView:
     senders = _describe_senders(view, blocked)
     forward = f"forward {WIREGUARD_PORT}/udp to one of them, in its router or its cloud's security group"
     if not _uses_wireguard(blocked):
-        forward += f", and run `stackd cluster update --encrypt-traffic`; or forward {port_of(OVERLAY)}/udp to each"
+        forward = f"run `stackd cluster update --encrypt-traffic`, which crosses some routers; if that isn't enough, {forward}"
     return replace(
         _path_problem(view, blocked),
         what=f"{receiver} and {senders} cannot reach each other for {PATH_NAMES[blocked.path]}",
         why="both ends are behind NAT, and stackd has no relay",
-        next=f"{forward}; or run services that need each other on only one of them",
+        next=f"{forward}, or run services that need each other on only one of them",
     )
 
 

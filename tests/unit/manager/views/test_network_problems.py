@@ -130,7 +130,7 @@ def test_two_nodes_behind_nat_are_one_problem(is_encrypted: bool) -> None:
     (problem,) = network_problems(view_of(at_home(1, {"overlay": [2]}, *stage), at_home(2, {"overlay": [1]}, *stage)))
     assert problem.what == "node1 and node2 cannot reach each other for overlay networks"
     assert problem.why == "both ends are behind NAT, and stackd has no relay"
-    assert problem.next.startswith("forward 2378/udp to one of them")
+    assert "forward 2378/udp to one of them" in problem.next
     assert ("--encrypt-traffic" in problem.next) is not is_encrypted
 
 
@@ -152,7 +152,7 @@ def test_narrow_paths_are_one_problem_whose_command_cures_them_all_and_they_stee
     view = view_of(with_narrow_sender(1, 2, 1420), with_narrow_sender(2, 1, 1420), with_narrow_sender(3, 1, 1400))
     (problem,) = network_problems(view)
     assert problem.what == "large packets are lost from node1 to node3, and on 1 more of the paths between nodes"
-    assert problem.why == "the path's MTU is below 1500 bytes, and the largest size that passes is 1400"
+    assert problem.why == "probes for an MTU of 1500 bytes do not arrive, and the largest that do are for 1400"
     assert problem.next == "on a manager, run `stackd cluster update --path-mtu 1400`"
     assert list(check_probes(nodes_of(view), [problem])) == list(blocked_paths(view)) == []
 
