@@ -113,7 +113,7 @@ class SimulatedManager:
         self._wires.clear()
         self._member = self._writer = self._role = self._group = None
 
-    def accept(self, wire: Wire, node: Node) -> Stream[FromManager, FromAgent]:
+    def accept(self, wire: Wire, node: Node, address: str = "") -> Stream[FromManager, FromAgent]:
         """Start a dispatcher session for a node over the simulated connection `wire`, and return the agent's end of it. Raises
         Unavailable while the manager is down.
         """
@@ -121,6 +121,6 @@ class SimulatedManager:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         self._wires = [one for one in self._wires if one.is_open]
         self._wires.append(wire)
-        self._group.create_task(self._role.serve(wire.manager_end, node=node), name=f"session of {node.id}")
+        self._group.create_task(self._role.serve(wire.manager_end, node=node, address=address), name=f"session of {node.id}")
         agent_end: Stream[FromManager, FromAgent] = wire.agent_end
         return agent_end

@@ -63,6 +63,7 @@ class SimulatedNode:
     joined: bool = False
     reachable: bool = True
     leader: str = ""
+    address: str = ""
 
     def agent(self) -> Agent:
         """Create a new agent for this simulated node, as after a process restart. It finds the containers and saved task states
@@ -88,7 +89,7 @@ class SimulatedNode:
         manager, self.leader = self._pick_manager(), ""
         self.wire = Wire(self.latency)
         return _RedirectTrackingStream(
-            manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels)), self
+            manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels), self.address), self
         )
 
     def _pick_manager(self) -> SimulatedManager:

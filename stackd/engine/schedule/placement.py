@@ -121,10 +121,15 @@ class _GroupPlacer:
         self.result.unplaced[task.id] = self._failure_on_all_nodes()
 
     def _worst_rank_for(self, task: Task) -> int:
-        """Return the worst path rank that a task accepts. A start-first one would rather give way to stop-first."""
-        if task.id in self._beside and not self._are_members:
-            return self._path_ranks.get(self._beside[task.id], 0)
-        return self._worst_rank
+        """Return the worst path rank that a task accepts. A start-first one that lacks only room on its old task's node would
+        rather wait, or give way to stop-first.
+        """
+        if not self._path_ranks or self._are_members or task.id not in self._beside:
+            return self._worst_rank
+        own = self._nodes.get(self._beside[task.id])
+        if own is None or not self._lacks_room(own):
+            return self._worst_rank
+        return self._path_ranks.get(own.id, 0)
 
     def _put_within(self, path_rank: int, task: Task, reusable: ReusableResources | None) -> bool:
         """Assign a task to the best node of this path rank or a better one. Return False if none accepts it."""

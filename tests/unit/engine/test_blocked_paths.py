@@ -268,7 +268,7 @@ def test_random_blocks_during_releases_never_roll_back_and_end_with_the_last_rel
     cluster = ProbedCluster()
     for number in range(8):
         image = f"v{number}"
-        cluster.release(image, rng.randint(1, 2), node=rng.randint(0, 3), order=rng.choice(list(UpdateOrder)))
+        cluster.release(image, rng.randint(1, 3), node=rng.randint(0, 3), order=rng.choice(list(UpdateOrder)))
         for _ in range(3):
             cluster.isolate(*rng.sample([1, 2, 3], rng.randint(0, 1)))
             cluster.rounds(rng.randint(0, 4), rng.choice([SECOND // 10, 5 * SECOND]))
