@@ -1,4 +1,4 @@
-"""Ranks the nodes for a service by the blocked paths between them (design/022). It is a preference, and never a filter."""
+"""Ranks the nodes for a service by the blocked paths between them (semantics 12.7). It is a preference, never a filter."""
 
 from __future__ import annotations
 
