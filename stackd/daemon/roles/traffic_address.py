@@ -37,13 +37,15 @@ class TrafficAddress:
 def choose_traffic_address(identity: Identity, *, is_leader: bool) -> TrafficAddress:
     """Return the address for the traffic of this node's tasks, from what `identity` records about its advertise address.
 
-    The leader has no connection whose source could stand in, so a name that it advertises is always resolved.
+    The leader has no connection whose source could stand in, so a name that it advertises also counts if an earlier version
+    has saved it. That excludes a name with only an IPv6 address, because an upgrade must open no port on IPv6.
     """
     if identity.data_path_address or not identity.advertise:
         return TrafficAddress(identity.data_path_address)
     known = advertised_host(identity)
     is_name = not ip_version(known.host)
-    is_used = identity.advertise_carries_traffic or (is_leader and is_name)
+    leads_by_name = is_leader and is_name and ip_version(known.ip) != 6
+    is_used = identity.advertise_carries_traffic or leads_by_name
     if not is_used or _is_loopback(known.host):
         return TrafficAddress()
     obstacle = _obstacle(known)

@@ -195,7 +195,7 @@ def up(
     "advertise",
     default="",
     metavar="HOST[:PORT]",
-    help="New manager address to advertise to other nodes (default: unchanged).",
+    help="New address to advertise to other nodes (default: unchanged).",
 )
 @click.option(
     "--manager-addr",

@@ -43,6 +43,10 @@ def test_a_leader_of_an_earlier_version_resolves_its_name() -> None:
     assert choose_traffic_address(an_identity(NAME, is_typed=False, ip=PRIVATE), is_leader=True) == TrafficAddress(PRIVATE)
 
 
+def test_an_upgrade_moves_no_traffic_to_ipv6() -> None:
+    assert choose_traffic_address(an_identity(NAME, is_typed=False, ip="2001:db8::2"), is_leader=True) == TrafficAddress()
+
+
 def test_the_data_path_address_of_the_docker_api_wins() -> None:
     assert choose_traffic_address(an_identity(PUBLIC, data_path_address=PRIVATE), is_leader=False) == TrafficAddress(PRIVATE)
 
