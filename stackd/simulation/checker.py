@@ -16,6 +16,7 @@ from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.check import check_state, check_transition
 from stackd.engine.check.outcomes import check_outcomes
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
 from stackd.engine.state.outcomes import ServiceOutcome
@@ -253,8 +254,19 @@ def _changed_keys(past: View, present: View, changes: Changes) -> tuple[dict[str
             tasks[key] = None
         elif table in ("services", "rollouts"):
             services[key] = None
+    tasks.update(dict.fromkeys(_sharing_addresses(present, tasks)))
     services.update(dict.fromkeys(_services_of(past, present, tasks)))
     return tasks, services
+
+
+def _sharing_addresses(view: View, tasks: Iterable[str]) -> Iterator[str]:
+    """Yield the tasks that have an address of one of `tasks` in the same slot, as a member's successor does."""
+    for task in filter(None, map(view.tasks.get, tasks)):
+        if not task.attachments:
+            continue
+        for other in view.tasks_in_slots(task.service_id, {slot_key(task)}):
+            if any(attachment in task.attachments for attachment in other.attachments):
+                yield other.id
 
 
 def _services_of(past: View, present: View, tasks: Iterable[str]) -> Iterator[ServiceId]:
