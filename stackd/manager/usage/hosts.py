@@ -1,4 +1,4 @@
-"""Asks the nodes how busy their hosts are. It runs only while somebody looks, and all viewers share one measurement."""
+"""Asks the nodes how busy their hosts are. It runs only while a dashboard asks, and all viewers share one measurement."""
 
 from __future__ import annotations
 
