@@ -410,10 +410,10 @@ SHAPES = {
         ),
         _small(
             "built",
-            "crash broken-build git-revert readme retry stack-rollback",
+            "crash broken-build git-revert partner-good retry stack-rollback",
             is_built=True,
             has_migration=True,
-            has_neighbour=True,
+            has_partner=True,
             reverts=True,
             names_commit=True,
         ),

@@ -58,11 +58,12 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
     services = [row for row in view.services.values() if row.stack not in quiet or row.one_off is not None]
     known |= {row.id: show.condition(row) for row in services if row.id not in known}
     failing = {status.name for status in view.source_statuses.values() if status.error or status.error_code}
+    unbuilt = {wait.stack for status in view.source_statuses.values() for wait in status.waits if wait.build}
     related = tuple(row for row in rows if (one := summaries[row.name]) is not None and not one.is_alone)
     affected = view.memoized(_affected_stacks, {"": (related,)})[""]
 
     def shown(row: Stack, summary: _Summary | None) -> StackView:
-        if summary is None or row.owner.source in failing or row.name in affected:
+        if summary is None or row.owner.source in failing or row.name in affected or row.name in unbuilt:
             return show.stack(row, known if summary is None else summary.troubles)
         return summary.shown
 

@@ -41,7 +41,7 @@ def stack_view(
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
     computed them. A stack with a service that was rolled back after a failure is degraded, until its files change.
 
-    With `alone`, assume that its source has no error, and that its volumes and routes cause no warnings.
+    With `alone`, assume that it lacks no build, its source has no error, and its volumes and routes cause no warnings.
     """
     services = view.services_of_stack(stack.name)
     if troubles is None:
@@ -84,12 +84,14 @@ def _message(troubles: Iterable[ServiceCondition | None]) -> str:
 
 
 def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
-    """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back) or
-    `error` (its git repository or directory cannot be synced).
+    """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back, or lacks
+    its build) or `error` (its git repository or directory cannot be synced).
     """
     if any(has_left_definition(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     if stack_hold(view, stack.name) is not None and not has_returned_by_hand(view, stack.name):
+        return "out-of-sync"
+    if status is not None and any(wait.build and wait.stack == stack.name for wait in status.waits):
         return "out-of-sync"
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
         # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.

@@ -193,7 +193,9 @@ def test_code_and_file_arrive_as_one_release_while_another_stack_goes_ahead():
         assert "stackd sync main --build" in await project.run(f"sync main --wait --commit {commit}", 3)
         assert "stackd sync main --build" in await project.run("sync main --wait", 3)
         await project.run("sync main --wait --stack blog", 0)
-        assert (await project.calls.call(STATUS, Empty(), ANN)).health == "healthy"
+        status = await project.calls.call(STATUS, Empty(), ANN)
+        assert status.health == "healthy"
+        assert {stack.name: stack.sync for stack in status.stacks} == {"blog": "synced", "shop": "out-of-sync"}
         assert await project.build("2") == ["shop_web, shop_worker"]
         assert project.image() == project.image("shop_worker") == image("2")
         assert [release.label for release in project.view.stored_releases("shop")][1:] == [commit]
