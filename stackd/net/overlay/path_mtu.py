@@ -35,6 +35,9 @@ _IP_MTU, _IPV6_MTU = 14, 24
 
 _REPLY_BYTES = 128
 
+_MAX_PACKET_BYTES = 65535
+"""Size of the largest IP packet. The kernel reports one byte more for a host's own IPv6 address."""
+
 
 @dataclass(frozen=True, slots=True)
 class _IcmpVersion:
@@ -102,7 +105,7 @@ def kernel_path_mtu(host: str) -> int:
     with socket.socket(version.family, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect((host, vxlan_port()))
-            return probe.getsockopt(*version.mtu)
+            return min(probe.getsockopt(*version.mtu), _MAX_PACKET_BYTES)
         except OSError:
             return DEFAULT_MTU  # there is currently no route to the host
 

@@ -18,6 +18,7 @@ import pytest
 from stackd.engine.state.network_keys import KEY, NEXT, READY, ROUND
 from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.net.kernel import namespaces
+from stackd.net.overlay.path_mtu import PathMtuCache
 from tests.support.hosts import overlay_host
 from tests.support.hosts.namespaces import NET, Host, network_of_hosts
 
@@ -205,6 +206,10 @@ def test_hosts_in_neighbouring_stages_reach_each_other_and_the_last_stage_refuse
     pair.update(CHECKING, ON)
     assert pair.delivers(1)
     assert not pair.delivers(0, seconds=0.5)
+
+
+def test_the_path_to_the_own_ipv6_address_of_a_host_can_be_measured(hosts: list[Host]) -> None:
+    assert hosts[0].call(lambda: PathMtuCache().path_mtu(["::1"])) >= 1500
 
 
 def test_encrypted_network_follows_the_new_address_of_a_host(hosts: list[Host], pair: TwoHosts) -> None:
