@@ -31,7 +31,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
-from stackd.engine.state.values import SYSTEM, TrialState, WaitReason
+from stackd.engine.state.values import SYSTEM, RevisionState, TrialState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
@@ -350,8 +350,11 @@ def _has_working_target(service: Service) -> bool:
 
 
 def _follows_update(view: View, service: Service, trouble: ServiceCondition) -> bool:
-    """Return True if tasks began to fail so soon after an update that a rollback may help."""
+    """Return True if tasks began to fail so soon after an update that a rollback may help, and none follows by itself."""
     if not _has_working_target(service) or trouble.task is None:
+        return False
+    revision = view.revisions.get(service.revision)
+    if revision is not None and revision.may_revert and revision.state is RevisionState.ROLLING:
         return False
     return _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
 

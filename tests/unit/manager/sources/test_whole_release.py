@@ -4,9 +4,12 @@ import asyncio
 import json
 
 import pytest
+from msgspec.structs import replace
 
+from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.task_state import TaskState
+from tests.support.builders.live_manager import NODE
 
 LINE = {"defaults": "1.3"}
 DATA = {"volumes": ["data:/srv"]}
@@ -262,5 +265,24 @@ def test_status_reports_the_revert_of_an_applied_stack_until_its_next_deployment
             await team.run(f"apply -f {file}", code)
             status = await team.run("status")
             assert ("release 2 of wiki was rolled back" in status) == ("no such table" in status) == (image == "bad"), status
+
+    tell(story)
+
+
+@pytest.mark.parametrize(("line", "offers_rollback"), [("1.3", False), ("1.2", True)])
+def test_rollback_is_not_offered_for_a_release_that_will_return_by_itself(tell, line, offers_rollback):
+    """The hint would stay in a pipeline's log, and after the revert it would go back one release too far."""
+    retried = {"deploy": {"mode": "replicated-job", "restart_policy": {"max_attempts": 1, "delay": "30s"}}}
+
+    async def story(team):
+        await team.push(shop=stack({"defaults": line}, migrate=("migration:1", retried), web=("app:1", MIGRATED)))
+        await team.push(shop=stack({"defaults": line}, migrate=("endless", retried), web=("app:2", MIGRATED)))
+        statuses = (team.manager.view.status_of(task.id) for task in team.manager.tasks("shop_migrate"))
+        (attempt,) = (status for status in statuses if status.state is TaskState.RUNNING)
+        await team.manager.submit(ReportTasks(node_id=NODE, statuses=(replace(attempt, state=TaskState.FAILED),)))
+        await asyncio.sleep(5)
+        status = await team.run("status")
+        assert "stackd logs shop_migrate" in status
+        assert ("stackd rollback shop" in status) == offers_rollback
 
     tell(story)
