@@ -27,6 +27,7 @@ SCENARIOS = {
     "canary good +stop start": "a stop doesn't strand a canary",
     "data stop start": "a stopped database keeps its data",
     "built good crash stack-rollback broken-build retry": "built images return, and a broken build changes nothing",
+    "built crash broken-build retry": "after a retry that deploys nothing, status still shows the revert",
     "built-staged broken-build partner-good good stack-rollback": "production runs the images that staging has built",
     "pipeline wrong": "a failed smoke test reverts the release",
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",

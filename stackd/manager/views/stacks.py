@@ -114,7 +114,8 @@ def source_view(
     revision: Revision | None = view.revisions.get(status.revision) if status else None
     reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
     latest = latest_revision(view, source.name)
-    if source.hold is not None or (latest is not None and latest.is_partial):  # a rollback, which no poll has reported
+    is_rollback = latest is not None and (latest.is_partial or bool(latest.back_from))
+    if source.hold is not None or is_rollback:  # no poll reports a rollback, even once its hold has ended
         revision = latest
     stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
     result = deployment_result(view, revision).state.value if revision is not None else ""
