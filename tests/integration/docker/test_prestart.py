@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from stackd.agent.executor.base import Controller, TaskContext
+from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.base.time import MILLISECOND, MINUTE, Instant
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Healthcheck
@@ -158,6 +161,26 @@ def test_container_with_a_health_check_is_started_anew_unless_it_has_waited_only
             await wait_for_output(task)
             assert state()["Health"]["Status"] == "healthy"
             assert (state()["StartedAt"] == since) is (event == "its turn comes")
+            await task.remove()
+
+    run(scenario)
+
+
+def test_container_is_not_inspected_while_docker_starts_it(bench: DockerHarness, run: Run) -> None:
+    """Docker would answer only after the start, and ten such calls would hold up those of all other tasks."""
+
+    async def scenario() -> None:
+        async with bench.task(a_context(BEGIN)) as task:
+            await task.prepare()
+            slow_start: Future[None] = Future()
+            with patch.object(DockerEngine, "start", return_value=slow_start) as start:
+                starting = asyncio.ensure_future(task.start())
+                while not start.called:
+                    await asyncio.sleep(0.01)
+            with patch.object(DockerEngine, "inspect", side_effect=AssertionError("it was inspected")):
+                assert await task.startup() is None
+            starting.cancel()
+            await asyncio.wait([starting])
             await task.remove()
 
     run(scenario)

@@ -43,6 +43,11 @@ class TaskContainer:
         adopted = self._host.adoption.store.adopted_by(self._task_id)
         return adopted is not None and adopted.released
 
+    @property
+    def is_changing(self) -> bool:
+        """Return True while a Docker call that changes the container is in flight."""
+        return self._pending is not None and not self._pending.done()
+
     async def refresh(self, watched: WatchedContainer) -> ContainerInfo | None:
         """Run `docker inspect` on a container and update the state cached in `watched`. Return None if the container no longer
         exists.

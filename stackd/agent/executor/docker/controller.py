@@ -229,6 +229,8 @@ class DockerController:
         self._unannounced = None
 
     async def startup(self) -> Startup | None:
+        if self._container.is_changing:  # an inspect would block until then, and hold a thread that other tasks need
+            return None
         if self._container.id and self._host.watch.track(self._container.id).health == "healthy":
             return None
         container = await self._container.find()
