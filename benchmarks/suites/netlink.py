@@ -117,7 +117,7 @@ def measure_backends() -> None:
 
     def by_hand() -> None:
         virtual = socket.inet_ntoa(os.urandom(4))  # a new address each time, because batches are cached
-        encode_backend_update({virtual: ()}, {virtual: backends})
+        encode_backend_update({virtual: backends[::-1]}, {virtual: backends})
 
     def with_pyroute2() -> None:
         pairs = ((struct.pack("=I", key), socket.inet_aton(backend)) for key, backend in enumerate(backends))

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 
 NEW_RULE, DELETE_RULE, NEW_SET, NEW_ELEMENTS = 6, 8, 9, 12
+DELETE_ELEMENTS = 14
 CREATE, APPEND = 0x400, 0x800
 
 _SUBSYSTEM, _GET_TABLE = 10, 1

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from stackd.base.ids import NetworkId
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.overlay.load_balancer import VipBackends, removed_backends
+from stackd.net.overlay.load_balancer import VipBackends, keeping_positions, removed_backends
 from stackd.net.overlay.task_rules import Ruleset, TaskRules
 
 log = logging.getLogger(__name__)
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 EAGER_TASKS = 100
 """Number of local tasks on a network above which it is crowded, and changes that no connection depends on are batched."""
 
-BATCH_PAUSE_RATIO, MAX_BATCH_PAUSE_SECONDS = 4, 1.0
+BATCH_PAUSE_RATIO, MAX_BATCH_PAUSE_SECONDS = 8, 1.0
 """The pause between two batches, as a multiple of the time that the first has taken, and its limit."""
 
 _Addresses = Mapping[NetworkId, frozenset[str]]
@@ -94,7 +94,8 @@ class LoadBalancer:
         Errors are logged, and `repair` retries.
         """
         with self._lock:
-            previous, self._backends = self._backends, backends
+            previous = self._backends
+            self._backends = {network: keeping_positions(previous.get(network, {}), vips) for network, vips in backends.items()}
             waited, self._waiting = self._waiting, waiting
             for network in previous.keys() | backends.keys():
                 if waited.get(network) != waiting.get(network):

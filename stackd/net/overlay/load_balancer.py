@@ -18,6 +18,11 @@ VipBackends = Mapping[str, tuple[str, ...]]
 
 TABLE = "inet stackd"
 
+NAMED_MAP_FROM = 64
+"""Number of backends from which a virtual IP keeps them in a named map, whose entries can change one by one. Smaller maps are
+part of their rule, which is cheap to replace.
+"""
+
 
 def vip_backends(network: DesiredNetwork) -> VipBackends:
     """Return the backend addresses of each virtual IP on a network."""
@@ -52,6 +57,29 @@ def removed_backends(before: VipBackends, after: VipBackends) -> dict[str, froze
 def _difference(before: tuple[str, ...], after: tuple[str, ...]) -> frozenset[str]:
     """Return the backends that only `before` has. It is cached, because every task on a network sees the same change."""
     return frozenset(before).difference(after)
+
+
+def has_named_map(backends: Sequence[str]) -> bool:
+    return len(backends) >= NAMED_MAP_FROM
+
+
+def keeping_positions(before: VipBackends, after: VipBackends) -> VipBackends:
+    """Return `after`, with the backends of each named map ordered so that few of its entries differ from those in `before`."""
+    return {
+        address: _reordered(before.get(address, ()), backends) if has_named_map(backends) else backends
+        for address, backends in after.items()
+    }
+
+
+def _reordered(before: tuple[str, ...], after: tuple[str, ...]) -> tuple[str, ...]:
+    """Keep each backend at its position. The new ones, and those beyond the new end, fill the gaps."""
+    wanted = set(after)
+    head = before[: len(after)]
+    others = sorted(wanted.difference(head), reverse=True)
+    if len(wanted) != len(after) or len(set(head)) != len(head):
+        return after  # two tasks claim one address
+    kept = [backend if backend in wanted else others.pop() for backend in head]
+    return (*kept, *reversed(others))
 
 
 def render_table(vips: VipBackends, gateway_interface: str, gate: str = "") -> str:
@@ -110,11 +138,15 @@ def _changes(before: VipBackends, after: VipBackends) -> Iterator[str]:
         if address not in after:
             chain = f"{TABLE} {chain_of(address)}"
             yield f"delete element {TABLE} {_map_of(address)} {{ {address} }}\nflush chain {chain}\ndelete chain {chain}\n"
+            yield _map_deletion(address, before[address])
     for address, backends in after.items():
         if before.get(address) == backends:
             continue
         chain = chain_of(address)
         yield f"flush chain {TABLE} {chain}\n" if address in before else f"add chain {TABLE} {chain}\n"
+        yield _map_deletion(address, before.get(address, ()))
+        if has_named_map(backends):
+            yield f"table {TABLE} {{\n{_named_map(address, backends)}}}\n"
         yield from (f"add rule {TABLE} {chain} {rule}\n" for rule in _rules(address, backends))
         if address not in before:
             yield f"add element {TABLE} {_map_of(address)} {{ {address} : goto {chain} }}\n"
@@ -122,7 +154,31 @@ def _changes(before: VipBackends, after: VipBackends) -> Iterator[str]:
 
 def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
     rules = "".join(f"        {rule}\n" for rule in _rules(address, backends))
-    return f"    chain {chain_of(address)} {{\n{rules}    }}\n"
+    return f"{_named_map(address, backends)}    chain {chain_of(address)} {{\n{rules}    }}\n"
+
+
+def _named_map(address: str, backends: Sequence[str]) -> str:
+    """Return the definition of a virtual IP's named map, or "" if it needs none. The map has the name of the chain."""
+    if not has_named_map(backends):
+        return ""
+    return f"""\
+    map {chain_of(address)} {{
+        typeof numgen random mod 2 : {_family(address)} daddr
+        elements = {{ {_entries(backends)} }}
+    }}
+"""
+
+
+def _map_deletion(address: str, backends: Sequence[str]) -> str:
+    return f"delete map {TABLE} {chain_of(address)}\n" if has_named_map(backends) else ""
+
+
+def _entries(backends: Sequence[str]) -> str:
+    return ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
+
+
+def _family(address: str) -> str:
+    return "ip6" if ":" in address else "ip"
 
 
 def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
@@ -133,12 +189,12 @@ def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
     """
     if not backends:
         return "meta l4proto tcp reject with tcp reset", "reject"
-    family = "ip6" if ":" in address else "ip"
+    family = _family(address)
     to_first = f"dnat {family} to {backends[0]}"
     if len(backends) == 1:
         return (to_first,)
-    choice = ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
-    return (f"dnat {family} to numgen random mod {len(backends)} map {{ {choice} }}", to_first)
+    choice = f"@{chain_of(address)}" if has_named_map(backends) else f"{{ {_entries(backends)} }}"
+    return (f"dnat {family} to numgen random mod {len(backends)} map {choice}", to_first)
 
 
 def _map(name: str, kind: str, addresses: Sequence[str]) -> str:

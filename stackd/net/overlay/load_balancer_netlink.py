@@ -10,10 +10,12 @@ import struct
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from socket import AF_INET, AF_INET6, inet_pton
+from typing import NamedTuple
 
 from stackd.net.kernel.codec import raw_attribute
 from stackd.net.kernel.nft_messages import (
     CREATE,
+    DELETE_ELEMENTS,
     DELETE_RULE,
     NEW_ELEMENTS,
     NEW_SET,
@@ -25,7 +27,7 @@ from stackd.net.kernel.nft_messages import (
     text,
     transaction,
 )
-from stackd.net.overlay.load_balancer import TABLE, VipBackends, chain_of
+from stackd.net.overlay.load_balancer import TABLE, VipBackends, chain_of, has_named_map
 
 MAX_BACKENDS = 1000
 """Maximum number of backends of a virtual IP that can be updated with raw netlink messages, because a netlink attribute is
@@ -50,37 +52,78 @@ def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
     """Return the nftables netlink messages that change the backends of virtual IPs from `before` to `after`, or b"" if the
     change needs the slower nft commands.
 
-    Netlink is used only if the set of virtual IPs is unchanged, and each changed one has between 1 and MAX_BACKENDS backends.
+    Netlink is used only if the set of virtual IPs is unchanged, and each changed one has between 1 and MAX_BACKENDS backends
+    and neither gains nor loses its named map.
     """
     if before.keys() != after.keys():
         return b""
-    changed = tuple((address, tasks) for address, tasks in after.items() if before[address] != tasks)
-    return _batch(changed) if changed and all(0 < len(tasks) <= MAX_BACKENDS for _, tasks in changed) else b""
+    changes = tuple(_Change(address, before[address], tasks) for address, tasks in after.items() if before[address] != tasks)
+    if not changes or not all(change.fits_netlink for change in changes):
+        return b""
+    return _batch(changes)
+
+
+class _Change(NamedTuple):
+    """The old and the new backends of a virtual IP."""
+
+    address: str
+    before: tuple[str, ...]
+    after: tuple[str, ...]
+
+    @property
+    def fits_netlink(self) -> bool:
+        if not self.after or max(len(self.before), len(self.after)) > MAX_BACKENDS:
+            return False
+        return has_named_map(self.before) == has_named_map(self.after)
+
+    @property
+    def family(self) -> int:
+        return AF_INET6 if ":" in self.address else AF_INET
 
 
 @lru_cache(16)
-def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
-    """Encode the nftables transaction that sets the backends of the `changed` virtual IPs. It is cached, because every task
-    that uses these virtual IPs gets the same one.
-    """
-    return transaction(part for map_id, one in enumerate(changed, 1) for part in _chain_messages(map_id, *one))
+def _batch(changes: tuple[_Change, ...]) -> bytes:
+    """Encode one nftables transaction. It is cached, because every task that uses these virtual IPs gets the same one."""
+    messages: list[NftMessage] = []
+    for map_id, change in enumerate(changes, 1):
+        if has_named_map(change.after):
+            messages += _edit_named_map(change)
+        else:
+            messages += _replace_with_map(change, map_id)
+    return transaction(messages)
 
 
-def _chain_messages(map_id: int, address: str, tasks: Sequence[str]) -> Iterator[NftMessage]:
-    """Yield the netlink messages that rewrite a virtual IP's nftables chain to DNAT to the addresses in `tasks`. `map_id`
-    identifies the chain's map of backends within the transaction.
-    """
-    chain, family = chain_of(address), AF_INET6 if ":" in address else AF_INET
-    targets = [inet_pton(family, task) for task in tasks]
-    nat = expression("nat", number(1, _DESTINATION), number(2, family), number(3, _REGISTER))
+def _replace_with_map(change: _Change, map_id: int) -> Iterator[NftMessage]:
+    """Yield the messages that give a virtual IP new rules, with an anonymous map that has `map_id` in the transaction."""
+    if len(change.after) > 1:
+        yield from _map(map_id, [inet_pton(change.family, task) for task in change.after])
+    yield from _replace_rules(change, text(1, _MAP), number(4, map_id))
+
+
+def _edit_named_map(change: _Change) -> Iterator[NftMessage]:
+    """Yield the messages that change only those entries of a virtual IP's named map that differ."""
+    name = text(1, _TABLE_NAME) + text(2, chain_of(change.address))
+    before = set(enumerate(change.before))
+    after = set(enumerate(change.after))
+    if removed := [nested(1, _key(key)) for key, _ in sorted(before - after)]:
+        yield NftMessage(DELETE_ELEMENTS, 0, name + nested(3, *removed))
+    if added := [_element(key, inet_pton(change.family, task)) for key, task in sorted(after - before)]:
+        yield NftMessage(NEW_ELEMENTS, CREATE, name + nested(3, *added))
+    if len(change.before) != len(change.after) or change.before[0] != change.after[0]:
+        yield from _replace_rules(change, text(1, chain_of(change.address)))
+
+
+def _replace_rules(change: _Change, *map_reference: bytes) -> Iterator[NftMessage]:
+    """Yield the messages that rewrite a virtual IP's chain to pick from a map, and to fall back to the first backend."""
+    chain = chain_of(change.address)
+    nat = expression("nat", number(1, _DESTINATION), number(2, change.family), number(3, _REGISTER))
     yield NftMessage(DELETE_RULE, 0, text(1, _TABLE_NAME) + text(2, chain))
-    if len(targets) > 1:
-        yield from _map(map_id, targets)
-        choice = expression("numgen", number(1, _REGISTER), number(2, len(targets)), number(3, _RANDOM), number(4, 0))
-        choice += expression("lookup", text(1, _MAP), number(2, _REGISTER), number(3, _REGISTER), number(4, map_id))
+    if len(change.after) > 1:
+        choice = expression("numgen", number(1, _REGISTER), number(2, len(change.after)), number(3, _RANDOM), number(4, 0))
+        choice += expression("lookup", *map_reference, number(2, _REGISTER), number(3, _REGISTER))
         yield new_rule(_TABLE_NAME, chain, choice, nat)
-    first = expression("immediate", number(1, _REGISTER), nested(2, raw_attribute(1, targets[0])))
-    yield new_rule(_TABLE_NAME, chain, first, nat)
+    address = inet_pton(change.family, change.after[0])
+    yield new_rule(_TABLE_NAME, chain, expression("immediate", number(1, _REGISTER), nested(2, raw_attribute(1, address))), nat)
 
 
 def _map(map_id: int, targets: Sequence[bytes]) -> Iterator[NftMessage]:
@@ -99,11 +142,19 @@ def _map(map_id: int, targets: Sequence[bytes]) -> Iterator[NftMessage]:
         raw_attribute(13, _BYTE_ORDER),
     )
     yield NftMessage(NEW_SET, CREATE, name + b"".join(settings))
-    elements = (_element_head(key, length) + target for key, target in enumerate(targets))
+    elements = (_element(key, target) for key, target in enumerate(targets))
     yield NftMessage(NEW_ELEMENTS, CREATE, name + number(4, map_id) + nested(3, *elements))
+
+
+def _element(key: int, target: bytes) -> bytes:
+    return _element_head(key, len(target)) + target
+
+
+def _key(key: int) -> bytes:
+    return nested(1, raw_attribute(1, struct.pack("=I", key)))
 
 
 @lru_cache(2 * MAX_BACKENDS)
 def _element_head(key: int, length: int) -> bytes:
     """Encode a map element up to its value, an address of `length` bytes that ends the element."""
-    return nested(1, nested(1, raw_attribute(1, struct.pack("=I", key))), nested(2, raw_attribute(1, bytes(length))))[:-length]
+    return nested(1, _key(key), nested(2, raw_attribute(1, bytes(length))))[:-length]

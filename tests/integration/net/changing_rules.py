@@ -65,6 +65,19 @@ def virtual_address(nft: Nft) -> Iterator[tuple[str, Change]]:
 
 
 @contextlib.contextmanager
+def large_virtual_address(nft: Nft) -> Iterator[tuple[str, Change]]:
+    def behind(tasks: tuple[str, ...]) -> load_balancer.VipBackends:
+        """Shift all backends with each change, so that every entry of the map is replaced."""
+        return {VIRTUAL: (*tasks, *(f"192.0.2.{100 + number}" for number in range(load_balancer.NAMED_MAP_FROM)))}
+
+    watcher = RulesetWatcher()
+    nft.run(load_balancer.render_table(behind(TWO), "eth0"))
+    yield VIRTUAL, lambda before, after: watcher.load(encode_backend_update(behind(before), behind(after)))
+    watcher.close()
+    nft.run(f"delete table {load_balancer.TABLE}")
+
+
+@contextlib.contextmanager
 def mesh_port(nft: Nft) -> Iterator[tuple[str, Change]]:
     def on(hosts: tuple[str, ...]) -> list[MeshPort]:
         shares = tuple(HostWeight(host=host, tasks=1) for host in hosts)
@@ -104,7 +117,7 @@ def main(seconds: float) -> None:
     subprocess.run(f"ip link set lo up; ip address add {HERE}/32 dev lo; ip route add default dev lo", shell=True, check=True)
     nft, found = open_nft(), {}
     assert nft is not None
-    for kind in (published_port, virtual_address, mesh_port):
+    for kind in (published_port, virtual_address, large_virtual_address, mesh_port):
         with kind(nft) as (address, change):
             found[kind.__name__] = counts(nft, address, change, seconds)
     print(json.dumps(found))

@@ -25,7 +25,7 @@ def test_no_packet_misses_the_load_balancing_rules_while_they_are_updated() -> N
     """If a map lookup were a chain's only rule, up to twenty packets would be missed in this time."""
     found = json.loads(run_in_new_namespace(sys.executable, Path(__file__).with_name("changing_rules.py"), "3"))
     assert {kind: counts["missed"] for kind, counts in found.items()} == dict.fromkeys(found, 0)
-    assert [counts["led"] > 0 for counts in found.values()] == [True] * 3
+    assert [counts["led"] > 0 for counts in found.values()] == [True] * 4
 
 
 def test_incremental_routing_mesh_update_gives_the_same_table_as_a_full_reload() -> None:

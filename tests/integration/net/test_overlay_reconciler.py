@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 from pathlib import Path
@@ -12,7 +13,7 @@ from stackd.base.ids import TaskId
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.nftables import RulesetWatcher
 from stackd.net.overlay import apply
-from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.load_balancer import VipBackends, keeping_positions
 from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 from stackd.net.overlay.reconciler import OverlayReconciler
 from stackd.net.overlay.task_rules import Ruleset, TaskRules
@@ -113,6 +114,35 @@ def test_load_balancer_update_over_raw_netlink_creates_the_same_rules_as_nft_com
     watcher.accept()  # reads the next response, which shows that no earlier one is left
     watcher.close()
     task_rules.close()
+
+
+def test_changes_of_a_large_service_give_the_same_rules_as_a_full_reload(
+    testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, namespace = testbed.member("a")
+    task_rules = TaskRules(namespace)
+    reloads = []
+    reload = task_rules._replace
+    monkeypatch.setattr(task_rules, "_replace", lambda wanted: (reloads.append(wanted), reload(wanted)))
+    backends: VipBackends = {}
+    for first, last in ((1, 3), (1, 100), (11, 110), (20, 110), (20, 150), (50, 60), (1, 100), (0, 0), (1, 100), (None, None)):
+        wanted = {"10.9.0.253": ("10.9.0.1",)}
+        if first is not None:
+            for prefix in ("10.9.0.", "fd00::"):
+                wanted[prefix + "254"] = tuple(sorted(f"{prefix}{number}" for number in range(first, last)))
+        backends = keeping_positions(backends, wanted)
+        task_rules.load(Ruleset(backends))
+        changed = _sorted_rules(testbed)
+        reload(Ruleset(backends))
+        assert changed == _sorted_rules(testbed) != []
+    assert len(reloads) == 1
+    task_rules.close()
+
+
+def _sorted_rules(testbed: OverlayTestbed) -> list[str]:
+    """Return the maps and chains of task "a". nft lists them in the order of their creation."""
+    listing = testbed.inside("a", "nft", "list", "table", "inet", "stackd")
+    return sorted(re.findall(r"^\t\w.*?^\t}", listing, re.MULTILINE | re.DOTALL))
 
 
 def test_virtual_ip_moves_a_udp_client_to_another_task_when_its_backend_is_removed(testbed: OverlayTestbed) -> None:

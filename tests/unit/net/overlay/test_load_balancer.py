@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
 from stackd.net.overlay.load_balancer import (
+    NAMED_MAP_FROM,
+    keeping_positions,
     render_isolation_update,
     render_table,
     render_update,
@@ -74,8 +78,28 @@ def test_load_balancer_uses_raw_netlink_only_for_backend_changes_of_existing_vir
     assert not encode_backend_update(before, before | {"10.0.0.100": ()})
     assert not encode_backend_update(before, before | {"10.0.0.102": ("10.0.0.3",)})
     assert not encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * (MAX_BACKENDS + 1)})
-    assert encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * MAX_BACKENDS})
-    assert encode_backend_update({"fd00::100": ()}, {"fd00::100": ("fd00::3",) * MAX_BACKENDS})
+    assert not encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * NAMED_MAP_FROM})
+    assert encode_backend_update({"10.0.0.101": ("10.0.0.2",) * NAMED_MAP_FROM}, {"10.0.0.101": ("10.0.0.3",) * MAX_BACKENDS})
+    assert encode_backend_update({"fd00::100": ("fd00::2",) * MAX_BACKENDS}, {"fd00::100": ("fd00::3",) * MAX_BACKENDS})
+
+
+@pytest.mark.parametrize(("removed", "added"), [(10, 10), (10, 0), (0, 10), (3, 9), (9, 3)])
+def test_change_of_a_large_service_rewrites_only_the_backends_that_changed(removed: int, added: int) -> None:
+    addresses = [f"10.0.1.{number}" for number in range(200 + added)]
+    before = {"10.0.0.100": tuple(sorted(addresses[:200]))}
+    wanted = sorted(addresses[removed:])
+    after = keeping_positions(before, {"10.0.0.100": tuple(wanted)})
+    assert sorted(after["10.0.0.100"]) == wanted
+    assert len(set(enumerate(after["10.0.0.100"])) - set(enumerate(before["10.0.0.100"]))) <= max(removed, added)
+    assert len(encode_backend_update(before, after)) < 1500  # all 200 take 5,600 bytes
+
+
+def test_large_service_keeps_every_backend_if_two_tasks_claim_one_address() -> None:
+    addresses = tuple(f"10.0.1.{number}" for number in range(100))
+    plain = {"10.0.0.100": addresses}
+    doubled = {"10.0.0.100": (addresses[0], *addresses)}
+    assert keeping_positions(plain, doubled) == doubled
+    assert keeping_positions(doubled, plain) == plain
 
 
 def test_firewall_chain_between_tasks_is_part_of_the_load_balancers_nftables_table() -> None:
