@@ -65,6 +65,8 @@ def host_folders(spec: TaskSpec) -> list[Mount]:
 
 def writable_folders(spec: TaskSpec) -> dict[str, Mount]:
     """Return the bind mounts that are data if their node finds a directory on its own disk there, by normalized path."""
+    if not spec.container.mounts:
+        return {}  # each forecast asks this of all services
     mounts = (one for one in host_folders(spec) if not one.read_only and is_folder(one.source) and not is_per_task(one))
     by_path = {normalize_name(one.source): one for one in mounts}
     return {path: one for path, one in by_path.items() if path not in _SCRATCH_FOLDERS}

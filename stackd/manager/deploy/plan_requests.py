@@ -28,6 +28,8 @@ from stackd.spec.stack import EndpointMode, UpdateOrder
 
 def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
     """Say where the `started` tasks of a forecast must listen, or return "" if that doesn't decide whether they are ready."""
+    if not started:
+        return ""
     if is_inner_tier(view, service):
         return _describe_inner_readiness(view, service, started)
     if not (ports := _awaited(view, service, started)):
@@ -80,6 +82,8 @@ def _format_places(ports: set[int]) -> str:
 
 def describe_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
     """Say what happens to a service's requests while the `started` tasks replace others, with a gap between them or without."""
+    if not started:
+        return ""
     describe = _describe_inner_requests if is_inner_tier(view, service) else _describe_routed_requests
     description = describe(view, service, started, has_gap=has_gap)
     if description and has_gap and (suggestion := suggest_shared_mounts(view, service)):
@@ -96,7 +100,7 @@ def _describe_finish_time(view: View, service: Service, *, has_gap: bool) -> str
 
 
 def _describe_routed_requests(view: View, service: Service, started: Sequence[Task], *, has_gap: bool) -> str:
-    if not started or not has_ingress_node(view) or all(route.redirect for route in routes_of(view, service)):
+    if not has_ingress_node(view) or all(route.redirect for route in routes_of(view, service)):
         return ""
     drain = spec_of(view, service.spec).drain_time_ns / SECOND
     open_ones = f"open connections get {drain:g} s (drain_time) before the stop signal"

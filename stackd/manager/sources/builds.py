@@ -25,7 +25,7 @@ from stackd.spec.load import LoadedStack
 
 def needed_builds(view: View, source: Source, snapshot: SourceSnapshot, now: Instant) -> tuple[Build, ...]:
     """Return the builds of a commit, for `ReportBuilds`. Those that a promotion supplies have their image."""
-    builds = [build for stack in snapshot.stacks for build in _builds_of(source, snapshot, stack)]
+    builds = [build for stack in snapshot.stacks if stack.recipes for build in _builds_of(source, snapshot, stack)]
     if not builds:
         return ()
     platforms = _node_platforms(view)
