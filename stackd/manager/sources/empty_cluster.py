@@ -69,6 +69,7 @@ class EmptyCluster:
             if isinstance(reply, inputs.Rejected):
                 raise StackdError(reply.code, reply.message, hint=reply.hint or None)
         self._store = approved_copy(self._store, _SOURCE, _COMMIT)
+        self._granted: dict[tuple[str, ...], Store] = {}
 
     def declare(self, file: ClusterFile) -> list[Problem]:
         """Apply the valid entries of a cluster file, and return the errors of the others and any warnings."""
@@ -84,6 +85,7 @@ class EmptyCluster:
             completed = dataclasses.replace(file, entries=stand_ins.with_referenced(entries))
             try:
                 self._store = draft.draft_cluster(self._store, key, self._source, _COMMIT, completed).after
+                self._granted.clear()
                 return problems
             except SpecErrors as error:
                 problems += error.problems
@@ -104,13 +106,12 @@ class EmptyCluster:
         The objects in `created` exist beforehand, as do the external ones that none of the stacks defines. `allowed` is
         the host access that an admin has granted.
         """
-        store, loaded = self._store.fork(), {one.spec.name: one for one in stacks}
+        store = self._with_access(tuple(allowed)).fork()
+        loaded = {one.spec.name: one for one in stacks}
         specs = [_without_secrets(one.spec) for one in loaded.values()]
         existing = dict.fromkeys((*created, *undefined_externals(specs)))
-        grants = (inputs.UpdateCluster(allow=(entry,), principal=SYSTEM) for entry in allowed)
-        forecast(
-            store, [*grants, *(command for one in existing for command in self._creation(one))], store.view.now, ahead=False
-        )
+        if existing:
+            forecast(store, [command for one in existing for command in self._creation(one)], store.view.now, ahead=False)
         prepared = prepare(((one, Owner(source=_SOURCE, file=loaded[one.name].file)) for one in specs), self._key)
         keys = apply_compose_keys(store.view, specs, prepared)  # `LoadedStack.unsupported_keys` lists what this refuses
         command = inputs.DeployCommit(
@@ -125,6 +126,15 @@ class EmptyCluster:
         causes = {name: why for name, why in refused.items() if why.code != "deploy.external.missing"} or refused
         damaged = {name: problem for name, one in loaded.items() for problem in _damaged_secrets(one.spec)}
         return {name: _located(why, loaded[name]) for name, why in causes.items()} | damaged
+
+    def _with_access(self, allowed: tuple[str, ...]) -> Store:
+        """Return the state after an admin has granted this host access. Don't change it: it serves the next stack too."""
+        if allowed not in self._granted:
+            store = self._store.fork()
+            grants = [inputs.UpdateCluster(allow=(entry,), principal=SYSTEM) for entry in allowed]
+            forecast(store, grants, store.view.now, ahead=False)
+            self._granted[allowed] = store
+        return self._granted[allowed]
 
     def _creation(self, external: External) -> Iterator[inputs.Input]:
         if external.kind is ExternalKind.NETWORK:
