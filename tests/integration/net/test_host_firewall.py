@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.engine.state.values import NodeWarning
 from stackd.net.constants import TUNNEL_NETWORK
 from stackd.net.firewall.commands import Firewall, open_port
@@ -56,13 +57,15 @@ class Site:
             f"""ip link add stackd0 type veth peer name eth0 netns {self.task.namespace}
             ip link set stackd0 alias 'stackd /data' up; ip address add 10.9.0.1/24 dev stackd0; sysctl -w net.ipv4.ip_forward=1
             ip link add sdwg0 type veth peer name wg netns {self.task.namespace}
-            ip link set sdwg0 up; ip address add {TUNNEL_NETWORK[1]}/64 dev sdwg0 nodad""",
+            ip link set sdwg0 up; ip address add {TUNNEL_NETWORK[1]}/64 dev sdwg0 nodad
+            ip address add {TUNNEL_ADDRESSES[1]}/16 dev sdwg0""",
         )
         self.task.run(
             "sh",
             "-ec",
             f"""ip address add {TASK}/24 dev eth0; ip link set eth0 up; ip route add default via 10.9.0.1
-            ip link set wg up; ip address add {TUNNEL_NETWORK[2]}/64 dev wg nodad""",
+            ip link set wg up; ip address add {TUNNEL_NETWORK[2]}/64 dev wg nodad
+            ip address add {TUNNEL_ADDRESSES[2]}/16 dev wg""",
         )
         self.client.run("ip", "route", "add", "default", "via", self.node.address)
         self.load_nat()
@@ -88,6 +91,7 @@ class Site:
             "host": (self.task, self.node, self.node.address, 81, 81),
             "lan": (self.client, self.node, self.node.address, 2377, 2377),
             "tunnel": (self.task, self.node, str(TUNNEL_NETWORK[1]), 2377, 2377),
+            "ipv4 tunnel": (self.task, self.node, str(TUNNEL_ADDRESSES[1]), 2377, 2377),
         }[path]
         family = socket.AF_INET6 if path == "tunnel" else socket.AF_INET
         kind = socket.SOCK_DGRAM if port == 2377 else socket.SOCK_STREAM
@@ -112,7 +116,7 @@ class Site:
 
     def assert_works(self) -> None:
         assert self.sync() == []
-        assert all(map(self.passes, ("outbound", "published", "tunnel")))
+        assert all(map(self.passes, ("outbound", "published", "tunnel", "ipv4 tunnel")))
         assert self.blocks("unpublished")
 
 
@@ -242,7 +246,7 @@ def test_tasks_work_beside_firewalld_and_after_its_reload(site: Site, tmp_path: 
         with firewalld_on(site.node, tmp_path):
             assert site.blocks("outbound")
             assert site.sync() == []
-            assert all(map(site.passes, ("outbound", "published", "tunnel")))
+            assert all(map(site.passes, ("outbound", "published", "tunnel", "ipv4 tunnel")))
             assert site.blocks("host")
             assert site.blocks("lan")
 
@@ -250,7 +254,7 @@ def test_tasks_work_beside_firewalld_and_after_its_reload(site: Site, tmp_path: 
             assert firewall == Firewall("firewalld")
             site.node.run("sh", "-ec", open_port(firewall, site.client.address, "2377-2378", "udp"))  # this reloads
             assert site.sync() == []
-            assert all(map(site.passes, ("outbound", "published", "tunnel", "lan")))
+            assert all(map(site.passes, ("outbound", "published", "tunnel", "ipv4 tunnel", "lan")))
 
             site.node.run("firewall-cmd", "--zone=work", "--change-interface=eth0")
             (warning,) = site.sync()
