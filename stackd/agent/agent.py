@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
+from stackd.agent.builds.requests import BuildRequests
 from stackd.agent.disk_keeper import DiskKeeper
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_shutdown import HostShutdown
@@ -237,7 +238,8 @@ class Agent:
             self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname, self._host.data_dir
         )
         group.create_task(paused_tasks.run(), name="paused tasks")
-        queries = QueryHandlers(self._executor, tasks, self._networking.mesh)
+        builds = BuildRequests(self._executor, self._host.builds, group) if self._host.builds is not None else None
+        queries = QueryHandlers(self._executor, tasks, self._networking.mesh, builds)
         return RequestTargets(self._executor, tasks, queries, NodeLogs(tasks, self._archive), backups, self._host.cache)
 
     async def _start_upkeep(self, tasks: TaskSet, group: asyncio.TaskGroup) -> None:

@@ -49,6 +49,8 @@ class HostOptions(NamedTuple):
     dashboard: DashboardSocket | None = None
     data_dir: Path | None = None
     """The daemon's own directory, which no backup of a host folder may touch."""
+    builds: Path | None = None
+    """The directory for the files of builds."""
 
 
 NO_MEMBERSHIP = MembershipHooks()

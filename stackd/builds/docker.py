@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from stackd.base.errors import NotFound, StackdError
@@ -38,13 +41,26 @@ def build_options(build: BuildDocument, platform: str) -> Iterator[str]:
 
 
 class DockerBuild:
-    """One run of `docker build`. `subject` names what is built in messages, and `environment` is all that the client gets."""
+    """One run of `docker build`. `subject` names what is built in messages, and `environment` is all that the client gets.
+
+    A build that `is_cancellable` has its own process group, so a terminal's Ctrl-C doesn't reach it.
+    """
 
     def __init__(
-        self, subject: str, environment: Mapping[str, str], *, context: str, dockerfile: str = "", options: Sequence[str] = ()
+        self,
+        subject: str,
+        environment: Mapping[str, str],
+        *,
+        context: str,
+        dockerfile: str = "",
+        options: Sequence[str] = (),
+        is_cancellable: bool = False,
     ) -> None:
         self._subject = subject
+        self._is_cancellable = is_cancellable
         self._environment = dict(environment)
+        # With this, buildx reports an ID that the containerd image store doesn't know.
+        self._environment.pop("BUILDX_NO_DEFAULT_ATTESTATIONS", None)
         self._arguments = [*options, "--", context]
         if dockerfile:
             self._arguments.insert(0, f"--file={dockerfile}")
@@ -75,10 +91,12 @@ class DockerBuild:
 
     def cancel(self) -> None:
         """Make `run` fail soon, from any thread. The engine stops a build whose client has gone."""
+        assert self._is_cancellable
         with self._lock:
             self._is_cancelled = True
-            if self._process is not None:
-                self._process.terminate()
+            if self._process is not None and self._process.returncode is None:
+                with suppress(ProcessLookupError):  # it has just exited
+                    os.killpg(self._process.pid, signal.SIGKILL)  # with its plugin
 
     def _start(self, id_file: Path, *, captures_output: bool) -> subprocess.Popen[bytes]:
         with self._lock:
@@ -91,6 +109,7 @@ class DockerBuild:
                     stdout=subprocess.PIPE if captures_output else sys.__stderr__,
                     stderr=subprocess.STDOUT if captures_output else None,
                     env=self._environment,
+                    start_new_session=self._is_cancellable,
                 )
             except FileNotFoundError:
                 hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"

@@ -10,7 +10,8 @@ import asyncio
 import posixpath
 import re
 import time
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -22,7 +23,7 @@ from stackd.gitops.ancestry import CommitGraph, descends_from
 from stackd.gitops.build_contexts import changed_code
 from stackd.gitops.cluster_file import with_cluster_file
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
+from stackd.gitops.git import SUBMODULE, BlobReader, Commit, TreeEntry
 from stackd.gitops.git_merge import MergingMirror
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker, MountStore
@@ -241,9 +242,15 @@ class GitSource:
             warnings=warnings,
             stacks_of=partial(self._stacks_of, entries),
             stacks_at=self._stacks_at,
+            open_commit=partial(self._open_commit, entries),
             names_at=cache(partial(self._names_at, entries)),
         )
         return self._with_commit(snapshot, commit)
+
+    @contextmanager
+    def _open_commit(self, entries: Mapping[str, TreeEntry]) -> Iterator[tuple[Mapping[str, TreeEntry], BlobReader]]:
+        with self._git.blobs() as blobs:
+            yield entries, blobs
 
     def _names_at(self, entries: Mapping[str, TreeEntry], path: str, environment: NamedEnvironment) -> set[str]:
         """Return the names of the stacks below `path`. A stack with errors counts under the name that its path gives it."""

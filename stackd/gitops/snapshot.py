@@ -7,9 +7,10 @@ By default, one error in one file makes a snapshot unusable, and nothing is depl
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
@@ -21,6 +22,12 @@ from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.files import Files, Packed, PathKind
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
+
+if TYPE_CHECKING:
+    from stackd.gitops.git import BlobReader, TreeEntry
+
+OpenCommit = Callable[[], "AbstractContextManager[tuple[Mapping[str, TreeEntry], BlobReader]]"]
+"""Provides all files of a commit, and a reader of their contents."""
 
 StacksOf = Callable[[NamedEnvironment], Sequence[LoadedStack]]
 """Loads the same files for an environment, and leaves out the stacks with errors. Blocks."""
@@ -60,6 +67,7 @@ class SourceSnapshot:
     - `has_files_of`: tells whether a given recent commit has exactly the same files. None for a directory.
     - `code_changed_since`: returns what its services' `build` contexts have changed since a given commit, if that is still
       stored. None for a directory, and if no service has a `build` section.
+    - `open_commit`: None for a directory.
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
@@ -109,6 +117,7 @@ class SourceSnapshot:
     code_changed_since: Callable[[str], Awaitable[Sequence[ChangedCode]]] | None = field(default=None, compare=False)
     builds: tuple[Build, ...] = ()
     unbuilt: Mapping[str, LoadedStack] = field(default_factory=dict, compare=False)
+    open_commit: OpenCommit | None = field(default=None, compare=False)
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:

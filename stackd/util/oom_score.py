@@ -30,6 +30,11 @@ def expose(pid: int) -> None:
     _adjust(pid, workload_score())
 
 
+def sacrifice(pid: int) -> None:
+    """Make a process and its later children the first to be killed."""
+    _adjust(pid, _HIGHEST)
+
+
 def workload_score() -> int:
     """Return the score adjustment for a task that sets none."""
     return max(0, min(_own_score() + MARGIN, _HIGHEST))

@@ -6,12 +6,15 @@ import logging
 
 from msgspec.structs import replace
 
+from stackd.agent.builds.requests import NO_DOCKER, BuildRequests
 from stackd.agent.executor.base import Executor
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
+from stackd.api.agent.builds import BuildReport, BuildRequest
 from stackd.api.agent.messages import (
+    BUILD_STEP,
     HOST_USAGE,
     LOCAL_IMAGES,
     NETWORK_STATUS,
@@ -38,7 +41,8 @@ log = logging.getLogger(__name__)
 class QueryHandlers:
     """One handler for each query. An exception ends the session, so a handler returns an expected error in its response."""
 
-    def __init__(self, executor: Executor, tasks: TaskSet, mesh: RoutingMeshNode) -> None:
+    def __init__(self, executor: Executor, tasks: TaskSet, mesh: RoutingMeshNode, builds: BuildRequests | None = None) -> None:
+        self._builds = builds
         self._executor = executor
         self._tasks = tasks
         self._mesh = mesh
@@ -76,6 +80,10 @@ class QueryHandlers:
         except (StackdError, OSError) as error:
             log.warning("failed to read the node's images: reason=%s", error)
             return LocalImagesReport()
+
+    @BUILD_STEP.handler
+    async def build_step(self, request: BuildRequest) -> BuildReport:
+        return NO_DOCKER if self._builds is None else await self._builds.answer(request)
 
     @SWARM_STEP.handler
     async def swarm_step(self, request: SwarmMigrationRequest) -> SwarmMigrationResponse:

@@ -12,6 +12,7 @@ from functools import reduce
 from operator import or_
 from typing import TYPE_CHECKING
 
+from stackd.api.agent.builds import BuildReport, BuildRequest
 from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
 from stackd.api.agent.query import Query, QueryRequest, QueryResponse
 from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
@@ -485,6 +486,7 @@ class LocalImagesReport(QueryResponse, tag="local-images-found"):
     task_images: Pairs = ()
 
 
+BUILD_STEP = Query(BuildRequest, BuildReport, features=(LEVEL_9_SPECS,))
 LOCAL_IMAGES = Query(LocalImagesRequest, LocalImagesReport, features=(LEVEL_9_SPECS,))
 PREFETCH = Query(PrefetchRequest, PrefetchResponse, features=(LEVEL_7_SPECS,))
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))

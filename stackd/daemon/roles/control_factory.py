@@ -17,6 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
+from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
@@ -80,7 +81,13 @@ class ControlFactory:
     metrics: Metrics | None = None
 
     def control(
-        self, manager: Manager, keys: NodeKeys, following: SourceController, contents: ContentReplicator, tags: TagResolver
+        self,
+        manager: Manager,
+        keys: NodeKeys,
+        following: SourceController,
+        contents: ContentReplicator,
+        tags: TagResolver,
+        builds: BuildProgress,
     ) -> NodeControl:
         """Build a manager's handlers for the Control gRPC service, which the CLI calls."""
         return NodeControl(
@@ -105,6 +112,7 @@ class ControlFactory:
             usage=manager.usage,
             last_snapshot=following.last_snapshot,
             record_image=partial(record_image, manager.writer, contents),
+            builds=builds,
         )
 
     @property

@@ -57,6 +57,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.peer_check import PeerCheck
+from stackd.manager.builds.runner import BuildRunner
 from stackd.manager.control.build import Control
 from stackd.manager.core.faults import Work
 from stackd.manager.deploy.image_tags import TagResolver
@@ -300,7 +301,8 @@ async def run_manager(
             return await find_local_copies(manager.writer.view, manager.role.session, images)
 
         tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies)
-        controllers = (source_controller.controller, tags.controller)
+        builds = BuildRunner(source_controller.last_snapshot, keys.cluster.open_blob)
+        controllers = (source_controller.controller, tags.controller, builds.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         manager: Manager = Manager(
             deps,
@@ -318,6 +320,7 @@ async def run_manager(
             carrier, manager.writer, member, manager.managers, _make_hold_client(network)
         )
         source_controller.attach(manager.writer, contents, tags)
+        builds.attach(manager.writer, contents, manager.role.session)
         if network is not None:
             copy.follow(manager.writer)
         ending = asyncio.Event()
@@ -326,7 +329,7 @@ async def run_manager(
                 ignore_shutdown_errors(_run_background_tasks(manager, contents, network, source_controller), ending),
                 name="manager",
             )
-            control = controls.control(manager, keys, source_controller, contents, tags)
+            control = controls.control(manager, keys, source_controller, contents, tags, builds.progress)
             role = ManagerRole(manager, member, control, contents, group, network, renew_expired, controls.called)
             async with role.listening():
                 yield role

@@ -467,6 +467,7 @@ class Supervisor:
                     dashboard=dashboard,
                     log_archive=self.data_dir.task_logs,
                     contents=self.data_dir.contents,
+                    builds=self.data_dir.builds,
                     offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
                 ),
             )

@@ -149,7 +149,7 @@ class DataDir:
 
     def reset(self) -> None:
         """Delete the node's identity and all cluster data. Its tasks must already be gone."""
-        for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs):
+        for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs, self.builds):
             shutil.rmtree(directory, ignore_errors=True)
         self.offline_state.unlink(missing_ok=True)
         self.credentials = None
@@ -185,6 +185,11 @@ class DataDir:
     def cache(self) -> Path:
         """Return the cache directory, which holds restic's repository cache."""
         return self.path / "cache"
+
+    @property
+    def builds(self) -> Path:
+        """Return the directory with the contexts that this node builds images from."""
+        return self.path / "builds"
 
     @property
     def task_logs(self) -> Path:

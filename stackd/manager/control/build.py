@@ -12,6 +12,8 @@ from functools import partial
 
 from stackd.api.rpc.router import handlers_of
 from stackd.manager.auth.sign_ins import SignInHandlers
+from stackd.manager.builds.handlers import BuilderHandlers
+from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.control.actions import ActionHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.docker_api import DockerApiHandlers
@@ -84,6 +86,7 @@ class Control(DaemonHandlers):
         usage: UsageMonitor | None = None,
         last_snapshot: LastSnapshot = lambda _source: None,
         record_image: RecordImage = refuse_image,
+        builds: BuildProgress | None = None,
     ) -> None:
         """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
         shuts the daemon down.
@@ -94,6 +97,7 @@ class Control(DaemonHandlers):
         super().__init__(identity, writer, sources, node_idle, stop)
         tags = tags or TagResolver(lambda: writer.view)
         planner = planner or SourcePlanner(writer, sealer, tags, None, off_loop)
+        builds = builds or BuildProgress()
         view, execute = (lambda: writer.view), writer.execute
         show = partial(ContainedViews.of, writer)
         objects = ObjectHandlers(show, execute, sealer)
@@ -126,6 +130,7 @@ class Control(DaemonHandlers):
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
             CommitHandlers(writer, planner, last_snapshot),
             BuildHandlers(writer, record_image, last_snapshot),
+            BuilderHandlers(view, session_of, builds),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),

@@ -43,6 +43,11 @@ class NodeQueries:
         finally:
             table.close(pending.number)
 
+    def tell(self, query: Query[Q, A], request: Q) -> None:
+        """Send a request whose response doesn't matter, if the agent supports it."""
+        if query.is_supported(self._features()):
+            self._request(request)
+
     def on_message(self, response: QueryResponse) -> None:
         """Route a response to the caller that waits for it. A late response is dropped."""
         self._tables[type(response)].deliver(response.request, response)

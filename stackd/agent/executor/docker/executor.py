@@ -119,6 +119,10 @@ class DockerExecutor:
         return "docker"
 
     @property
+    def engine_address(self) -> str:
+        return self._base_url
+
+    @property
     def data_directories(self) -> tuple[str, ...]:
         return tuple(filter(None, (self._engine.data_root, str(self._state_dir.parent))))
 

@@ -83,6 +83,13 @@ class DockerImageCache:
                 self._owned[image.id] = _Owned(tags, time.time(), is_pushed)
         self._save()
 
+    def own_built(self, image_id: str, tags: Iterable[str] = ()) -> None:
+        """Record an image that stackd has built, and names that it is about to get. It then counts as a pushed image's copy."""
+        known = self._owned.get(image_id)
+        earlier_tags = known.tags if known else frozenset()
+        self._owned[image_id] = _Owned(earlier_tags | _normalized(tags), time.time(), is_pushed=True)
+        self._save()
+
     async def _list_if_possible(self) -> dict[str, _Listed] | None:
         """Return Docker's images, or None if it can't list them, which must not fail a pull."""
         try:

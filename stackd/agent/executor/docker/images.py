@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import tempfile
+from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -31,6 +32,8 @@ from stackd.spec.stack import ContainerSpec
 
 log = logging.getLogger(__name__)
 
+RECENT_BUILDS = 16
+
 
 class DockerImages:
     """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
@@ -43,11 +46,22 @@ class DockerImages:
         """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
         than the archive has.
         """
+        self._built: deque[tuple[str, str]] = deque(maxlen=RECENT_BUILDS)
+        """The uploaded content and the ID of images that this node has built."""
         self._pulls = ImagePulls(self._start_pull, logins.find)
         self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
         self._local = DockerLocalImages(engine, data_id)
         self.collector = ImageCollector(self._cache, self._local.keep_only)
         self.added = self._cache.added
+        self.own_built = self._cache.own_built
+
+    @property
+    def data_root(self) -> str:
+        return self._engine.data_root
+
+    def expect_built(self, content: str, image_id: str) -> None:
+        """Note that the pushed image with this content will be one that Docker has, so that it needs only its name."""
+        self._built.append((content, image_id))
 
     def _start_pull(self, image: str, platform: str) -> Future[None]:
         async def pull() -> None:
@@ -95,7 +109,20 @@ class DockerImages:
         """Load the latest version of an image that a user uploaded directly to the cluster into Docker, unless it is already
         there. Raises StackdError.
         """
+        image_id = dict(self._built).get(image.layout or image.content)
+        if image_id is not None and not await self.has_pushed(image):
+            await self._name_built(image_id, image)
         await self.pushed.load(image, self)
+
+    async def _name_built(self, image_id: str, image: PushedImage) -> None:
+        repository, _, tag = image.name.rpartition(":")
+        self._cache.own_built(image_id, (image.name,))
+        try:
+            await asyncio.wrap_future(self._engine.submit(Lane.CONTROL, lambda client: client.tag(image_id, repository, tag)))
+        except DockerApiError as error:
+            log.info("failed to name a built image, loading it: image=%s reason=%s", image.name, error.message)
+        else:
+            self._loaded.add(f"{image.name} {image.content}")
 
     async def has_layers(self, diff_ids: Sequence[str]) -> list[bool]:
         with translate_errors("agent.docker.image"):

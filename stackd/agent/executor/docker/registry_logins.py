@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 from stackd.images.logins import RegistryLogin, RegistryLogins
@@ -24,10 +25,27 @@ class DockerLogins(RegistryLogins):
         super().__init__()
         self._certificates = certificates
         self._file = f"stackd-{owner}.crt"
+        self._for_tasks: tuple[RegistryLogin, ...] = ()
+        self._for_build: tuple[RegistryLogin, ...] = ()
 
     def replace_all(self, logins: tuple[RegistryLogin, ...]) -> None:
         super().replace_all(logins)
-        trusted = {one.registry: one.authority for one in logins if one.authority}
+        self._for_tasks = logins
+        self._install_certificates()
+
+    @contextmanager
+    def also_trusting(self, logins: tuple[RegistryLogin, ...]) -> Iterator[None]:
+        """Install the CA certificates of a build's logins during the block."""
+        self._for_build = logins
+        self._install_certificates()
+        try:
+            yield
+        finally:
+            self._for_build = ()
+            self._install_certificates()
+
+    def _install_certificates(self) -> None:
+        trusted = {login.registry: login.authority for login in (*self._for_build, *self._for_tasks) if login.authority}
         try:
             for file in self._certificates.glob(f"*/{self._file}"):
                 if file.parent.name not in trusted:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from stackd.api.cluster import CLUSTER_INFO, JOIN_TOKEN, ROTATE_TOKEN, JoinTokenRequest, JoinTokenResponse
-from stackd.api.control.sources import MAIN, PUT_SOURCE, SOURCES, PutSourceRequest
+from stackd.api.control.sources import MAIN, SOURCES, PutSourceRequest
 from stackd.api.node import (
     INIT_CLUSTER,
     JOIN_CLUSTER,
@@ -26,6 +26,7 @@ from stackd.base.time import Duration
 from stackd.cli.commands.cluster.encryption import wait_for_encryption
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
+from stackd.cli.commands.sources.builder import put_source
 from stackd.cli.commands.sources.git_options import absolute_location, check_repository, repository_options
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, local_host_option, output_option
@@ -138,7 +139,7 @@ def init(
         token = daemon.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER))
         allowed = daemon.call(CLUSTER_INFO, Empty()).cluster.allowed
         if git:
-            daemon.call(PUT_SOURCE, PutSourceRequest(name=MAIN, new=True, git=git, **source_options))
+            put_source(daemon, PutSourceRequest(name=MAIN, new=True, git=git, **source_options))
     if invocation.as_json:
         click.echo(document("Node", local_node))
         return

@@ -26,6 +26,7 @@ from stackd.api.views import WarningView
 from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.objects.recovery_key import read_recovery_key
+from stackd.cli.commands.sources.builder import put_source
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.cluster import join_address
@@ -141,7 +142,7 @@ def _apply(daemon: Daemon, rebuild: Rebuild) -> PollResult:
     if known is None or not known.label:
         if rebuild.identity:
             daemon.call(api.SET_RECOVERY_KEY, api.RecoveryKeyRequest(identity=rebuild.identity))
-        daemon.call(PUT_SOURCE, replace(rebuild.source, new=known is None, needs_approval=True))
+        put_source(daemon, replace(rebuild.source, new=known is None, needs_approval=True))
         if rebuild.entry:
             daemon.call(api.BIND_NODE, api.BindNodeRequest(node=daemon.call(VERSION, Empty()).node_id, entry=rebuild.entry))
         daemon.call(SYNC, SyncRequest(source=name, only_news=True))

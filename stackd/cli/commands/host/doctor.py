@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from stackd.api.control.builders import CHECK_BUILDERS, CheckBuildersRequest
 from stackd.api.control.service import NETWORK_NODES, NODES, SERVICES, STATUS, VERSION, ListRequest, NameRequest
 from stackd.api.node import LOCAL_NODE, LOCAL_TASKS, LocalTasksRequest
 from stackd.api.rpc.method import Empty
@@ -59,6 +61,7 @@ def doctor(
     wanted += _ports_of_idle_services(services)
     findings = run_checks(probe_host(directory, docker_address=docker_host, wanted=wanted, daemon_version=version))
     findings += _check_all_nodes(invocation) if version else ()
+    findings += _check_builders(invocation, directory)
     nodes, problems = _query_problems(invocation) if version else ((), ())
     findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
     findings += tuple(check_node_addresses(nodes))
@@ -96,6 +99,26 @@ def _check_all_nodes(invocation: Invocation) -> tuple[Finding, ...]:
             return ()
         message = f"cannot check the networks of all nodes: {error.message}"
         return (Finding(name="all nodes", level=Level.WARNING, message=message, remedy=error.hint or ""),)
+
+
+def _check_builders(invocation: Invocation, data_dir: Path) -> tuple[Finding, ...]:
+    """Return the findings about the builders of all sources. Without a leader's answer, check only a node that has built."""
+    from stackd.builds.client import check_client
+    from stackd.daemon.doctor.finding import Finding, Level
+
+    with suppress(StackdError), invocation.daemon() as daemon:
+        return tuple(
+            Finding(name="builder", level=Level.WARNING if found.hint else Level.OK, message=found.message, remedy=found.hint)
+            for found in daemon.call(CHECK_BUILDERS, CheckBuildersRequest()).items
+        )
+    if not os.path.isdir(data_dir / "builds"):
+        return ()
+    try:
+        check_client()
+    except StackdError as error:
+        message = f"this node cannot build: {error.message}"
+        return (Finding(name="builder", level=Level.WARNING, message=message, remedy=error.hint or ""),)
+    return (Finding(name="builder", level=Level.OK, message="Docker's client can use BuildKit"),)
 
 
 def _query_problems(invocation: Invocation) -> tuple[Sequence[NodeView], Sequence[ProblemView]]:

@@ -9,7 +9,6 @@ import click
 
 from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.control.sources import (
-    PUT_SOURCE,
     REMOVE_SOURCE,
     RESUME_SOURCE,
     SEND_TEST_NOTIFICATION,
@@ -25,6 +24,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Duration
+from stackd.cli.commands.sources.builder import put_source
 from stackd.cli.commands.sources.git_options import absolute_location, repository_options
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -283,7 +283,7 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
         if request.manages_cluster and not daemon.call(SOURCES, Empty()).has_cluster_files:
             message = f"cannot save source {request.name}: the manager runs an older stackd, which reads no cluster file"
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")
-        one = daemon.call(PUT_SOURCE, request)
+        one = put_source(daemon, request)
         if not detach and one.suspended is None:
             try:
                 daemon.call(SYNC, SyncRequest(source=request.name))

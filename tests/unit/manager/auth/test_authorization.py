@@ -94,7 +94,7 @@ VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
     Control: EnvironmentKeys
     Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
-    Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
+    Control: FollowDocker Who Why Urls BuildOutput CheckBuilders Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss Releases PreviewStackRollback PreviewStackDataRollback
     Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift HostStats
@@ -113,7 +113,7 @@ LIMITED = """
     Control: StartRun StopRun FollowRun
     Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
-    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
+    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls BuildOutput Plan Snapshots
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
     Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild

@@ -1,0 +1,88 @@
+"""Keeps a build from taking the memory and the disk space that tasks need.
+
+Docker's BuildKit takes no limit for either. So the build is stopped when the host runs low, and its steps are the first that
+the kernel kills. Both depend on looking in time, so neither is a guarantee.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from stackd.agent.executor.memory_reserve import LOW_BYTES
+from stackd.agent.executor.proc_stats import read_kernel_file
+from stackd.base.errors import StackdError
+from stackd.base.formatting import format_binary_size
+from stackd.content.store import RESERVED_DISK_DIVISOR
+from stackd.util import oom_score
+
+RESERVED_MEMORY_BYTES = 2 * LOW_BYTES
+"""Available memory at which a build is stopped. At half of it, the limit for all tasks stops them from growing."""
+
+MIN_RESERVED_DISK_BYTES = 256 << 20
+MAX_RESERVED_DISK_BYTES = 2 << 30
+RESERVED_INODES = 5000
+
+
+class HostGuard:
+    """Watches the host during one build. `directory` has the build's files, and `data_root` is Docker's, or "" if unknown."""
+
+    def __init__(self, directory: Path, data_root: str, proc: Path = Path("/proc")) -> None:
+        self._disks = [path for path in (str(directory), data_root) if os.path.isdir(path)]
+        self._step_mark = f"{data_root}/buildkit/executor/"
+        self._proc = proc
+        self._reserved_memory = min(RESERVED_MEMORY_BYTES, self._available_memory() // 2)  # some hosts never report more
+        self._steps: set[int] = set()
+        self._seen_once: set[int] = set()
+        self._others: set[int] = set()
+
+    def check_memory(self) -> None:
+        """Raise StackdError if the host is about to run out of memory."""
+        if self._available_memory() < self._reserved_memory:
+            message = f"the build was stopped, because less than {format_binary_size(self._reserved_memory)} of memory was left"
+            raise StackdError("build.memory", message, hint="add memory or swap, or choose another builder")
+
+    def check_disks(self) -> None:
+        """Raise StackdError if a disk that the build writes to is almost full."""
+        if (path := self.find_full_disk()) is not None:
+            message = f"the build was stopped, because the disk of {path} is almost full"
+            raise StackdError("build.disk", message, hint="free some space there, or choose another builder")
+
+    def find_full_disk(self) -> str | None:
+        for path in self._disks:
+            disk = os.statvfs(path)
+            share = disk.f_blocks * disk.f_frsize // RESERVED_DISK_DIVISOR
+            reserved = min(max(share, MIN_RESERVED_DISK_BYTES), MAX_RESERVED_DISK_BYTES)
+            lacks_inodes = disk.f_files > 0 and disk.f_favail < RESERVED_INODES
+            if disk.f_bavail * disk.f_frsize < reserved or lacks_inodes:
+                return path
+        return None
+
+    def expose_steps(self) -> None:
+        """Make the processes of BuildKit's steps the first to be killed. They inherit dockerd's score, which protects them."""
+        present = {int(name) for name in os.listdir(self._proc) if name.isdigit()}
+        self._steps &= present
+        self._others &= present
+        unknown = present - self._steps - self._others
+        for pid in sorted(unknown):
+            if self._is_step(pid):
+                self._steps.add(pid)
+                oom_score.sacrifice(pid)
+        self._others |= (unknown & self._seen_once) - self._steps  # at the first look, it may not have started its program
+        self._seen_once = unknown
+
+    def _is_step(self, pid: int) -> bool:
+        process = self._proc / str(pid)
+        with suppress(IndexError):  # it has exited
+            parent = read_kernel_file(process / "stat").rpartition(")")[2].split()[1]
+            if int(parent) in self._steps:
+                return True
+        is_runtime = read_kernel_file(process / "comm").startswith("runc")
+        return is_runtime and self._step_mark in read_kernel_file(process / "cmdline")
+
+    def _available_memory(self) -> int:
+        """Return the available memory with the free swap, or 0 if the kernel doesn't tell."""
+        found = re.findall(r"(?m)^(?:MemAvailable|SwapFree): +(\d+)", read_kernel_file(self._proc / "meminfo"))
+        return sum(map(int, found)) << 10

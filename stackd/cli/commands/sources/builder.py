@@ -1,0 +1,44 @@
+"""Saves a git source that may have been given a builder, and says what its admin should know about that node."""
+
+from __future__ import annotations
+
+import click
+from msgspec.structs import replace
+
+from stackd.api.control.builders import CHECK_BUILDERS, CheckBuildersRequest
+from stackd.api.control.service import NODES
+from stackd.api.control.sources import PUT_SOURCE, PutSourceRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import SourceView
+from stackd.base.errors import Refused, Unavailable
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
+
+REGISTER_SECONDS = 30.0
+"""Time for which the node of a new cluster may still lack its host name."""
+
+
+def put_source(daemon: Daemon, request: PutSourceRequest) -> SourceView:
+    """Add or update a source, and print the warnings about a builder that the request names. Raises StackdError."""
+    if request.builder == "self":
+        request = replace(request, builder=_own_hostname(daemon))
+    source = daemon.call(PUT_SOURCE, request)
+    if not request.builder:
+        return source
+    if not source.builder:
+        message = f"source {source.name} was saved without its builder: a manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    for finding in daemon.call(CHECK_BUILDERS, CheckBuildersRequest(source=source.name)).items:
+        if finding.hint:
+            click.echo(f"warning: {finding.message} ({finding.hint})", err=True)
+    return source
+
+
+def _own_hostname(daemon: Daemon) -> str:
+    def find() -> str:
+        return next((node.hostname for node in daemon.call(NODES, Empty()).items if node.self_ and node.state == "ready"), "")
+
+    hostname = poll_until(find, REGISTER_SECONDS, POLL_INTERVAL_SECONDS)
+    if not hostname:
+        raise Unavailable("node.unknown", "cannot make this node the builder: it is not ready", hint="run `stackd node ls`")
+    return hostname

@@ -1,0 +1,61 @@
+"""Finds a source's builder, and decides which build each builder runs now. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId
+from stackd.engine.state.builds import Build
+from stackd.engine.state.declared_entries import declaration
+from stackd.engine.state.source_builds import wanted_builds
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import find_node, node_name
+
+
+class BuildJob(NamedTuple):
+    build: Build
+    node: NodeId
+
+    @property
+    def id(self) -> str:
+        """Return what identifies the job also after a change of leader. A commit with the same inputs doesn't change it."""
+        return f"{self.build.key}/{self.build.attempt}/{self.build.recipe.platform}@{self.node}"
+
+
+class BuildQueue(NamedTuple):
+    """The `jobs` to run now, and why each other build `waits`, by its key."""
+
+    jobs: list[BuildJob]
+    waits: dict[str, str]
+
+
+def find_builder(view: View, name: str) -> NodeId:
+    """Return the node with this entry in the cluster file, or else with this ID or host name. Raises StackdError."""
+    for entry in declaration(view).nodes:
+        if entry.name == name and entry.node_id in view.nodes:
+            return entry.node_id
+    return find_node(view, name).id
+
+
+def plan_builds(view: View, running: Container[str]) -> BuildQueue:
+    """Give each builder one job: the one among the IDs `running`, or else the one that has waited longest."""
+    queue = BuildQueue([], {})
+    wanted = []
+    for source in view.sources.values():
+        if not source.builder:
+            continue
+        for build in wanted_builds(view, source):
+            try:
+                wanted.append(BuildJob(build, find_builder(view, source.builder)))
+            except StackdError as error:
+                queue.waits[build.key] = f"waiting for the builder: {error.message}"
+    busy = set()
+    for job in sorted(wanted, key=lambda job: (job.id not in running, job.build.requested_at, job.id)):
+        if job.node in busy:
+            queue.waits[job.build.key] = f"waiting for another build on {node_name(view, job.node)}"
+        else:
+            busy.add(job.node)
+            queue.jobs.append(job)
+    return queue

@@ -1,0 +1,62 @@
+"""Handlers that check the builders of sources, and return the output of their builds."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from stackd.api.agent.builds import BuildRequest, CheckBuilder
+from stackd.api.agent.messages import BUILD_STEP
+from stackd.api.control import builders as api
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import handles
+from stackd.base.errors import StackdError
+from stackd.engine.state.values import Availability
+from stackd.engine.state.view import View
+from stackd.manager.builds.builders import find_builder
+from stackd.manager.builds.progress import BuildProgress
+from stackd.manager.dispatcher.session import SessionLookup
+
+CHECK_SECONDS = 8.0
+
+
+class BuilderHandlers:
+    def __init__(self, view: Callable[[], View], session_of: SessionLookup, progress: BuildProgress) -> None:
+        self._view = view
+        self._session_of = session_of
+        self._progress = progress
+
+    @handles(api.BUILD_OUTPUT)
+    async def output(self, request: api.BuildOutputRequest, caller: Caller) -> api.BuildOutput:
+        build = self._view().builds.get(request.build)
+        log = self._progress.find(request.build)
+        if build is None or log is None or build.stack != request.stack:
+            return api.BuildOutput(run=request.run, next_line=request.first_line)
+        return api.BuildOutput(lines=log.lines_from(request.run, request.first_line), run=log.run, next_line=log.next_line)
+
+    @handles(api.CHECK_BUILDERS)
+    async def check(self, request: api.CheckBuildersRequest, caller: Caller) -> api.BuilderFindings:
+        sources = (source for source in self._view().sources.values() if request.source in ("", source.name))
+        names = sorted({source.builder for source in sources if source.builder})
+        return api.BuilderFindings(items=tuple(await asyncio.gather(*map(self._check, names))))
+
+    async def _check(self, name: str) -> api.BuilderFindingView:
+        try:
+            node = find_builder(self._view(), name)
+            request = BuildRequest(build="", step=CheckBuilder())
+            report = await self._session_of(node).queries.ask(BUILD_STEP, request, CHECK_SECONDS)
+        except StackdError as error:
+            hint = "builds wait for it; run `stackd node ls` to see the nodes"
+            return api.BuilderFindingView(message=f"cannot reach the builder {name}: {error.message}", hint=hint)
+        if report.error:
+            hint = report.hint or "see the log of that node's daemon"
+            return api.BuilderFindingView(message=f"the builder {name} cannot build: {report.error}", hint=hint)
+        found = self._view().nodes.get(node)
+        if found is not None and found.availability is Availability.DRAIN:
+            return api.BuilderFindingView(message=f"the builder {name} can build, and runs no tasks")
+        message = (
+            f"builds on {name} have no hard limit for memory or disk space: stackd stops a build when either runs low, "
+            "but one that takes them very fast can harm the tasks there"
+        )
+        hint = "to rule that out, build on a node that `stackd node drain` keeps free of tasks"
+        return api.BuilderFindingView(message=message, hint=hint)

@@ -1,0 +1,133 @@
+"""Takes a node through the steps of one build (`api.agent.builds`), and fetches the layers that this manager lacks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from stackd.api.agent.builds import (
+    PIECE_BYTES,
+    BeginBuild,
+    BuildPhase,
+    BuildReport,
+    BuildStep,
+    FilePiece,
+    ImageContent,
+    ReadImage,
+    SendFiles,
+    WatchBuild,
+)
+from stackd.api.rpc.codec import MAX_MESSAGE_BYTES
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.records import encode
+from stackd.builds.commit_files import list_context
+from stackd.builds.folder import ContextFile
+from stackd.content.store import ContentStore
+from stackd.engine.state.builds import Build
+from stackd.gitops.git_tree import Blobs, GitTree
+from stackd.gitops.snapshot import OpenCommit
+from stackd.images.logins import RegistryLogin
+from stackd.manager.builds.progress import BuildLog
+
+MAX_LISTING_BYTES = MAX_MESSAGE_BYTES // 2
+"""Size of the list of a context's files, which is one message. It holds about 100,000 of them."""
+
+_FILE_BYTES = 512
+"""Size that each file adds to a batch, so that a batch of empty files is limited too."""
+
+WATCH_PAUSE_SECONDS = 0.05
+"""Pause between two requests for output, so that a talkative build doesn't cause a message for each line."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RemoteBuild:
+    """A build on the node named `node`. `ask` sends it a step."""
+
+    build: Build
+    node: str
+    ask: Callable[[BuildStep], Awaitable[BuildReport]]
+    open_commit: OpenCommit
+    logins: tuple[RegistryLogin, ...]
+    store: ContentStore
+    log: BuildLog
+
+    async def run(self) -> str:
+        """Start or continue the build, and return the digest of its image in `store`.
+
+        Raises Unavailable if another attempt may help, and any other StackdError if the build has failed.
+        """
+        await self._begin()
+        self.log.activity = f"building on {self.node}"
+        report = await self._take(WatchBuild(first_line=self.log.next_line))
+        while report.phase is not BuildPhase.BUILT:
+            await asyncio.sleep(WATCH_PAUSE_SECONDS)
+            report = await self._take(WatchBuild(first_line=self.log.next_line))
+        self.log.activity = f"storing the image from {self.node}"
+        self.log.step = ""
+        for content in report.contents:
+            await self._fetch(content)
+        return report.contents[-1].digest
+
+    async def _take(self, step: BuildStep) -> BuildReport:
+        report = await self.ask(step)
+        if report.lines:
+            self.log.add(report.lines, report.next_line)
+        if report.phase is BuildPhase.FAILED:
+            raise StackdError("build.failed", f"on {self.node}: {report.error}", hint=report.hint or None)
+        if report.phase is BuildPhase.UNKNOWN:
+            raise Unavailable("build.interrupted", f"the build on {self.node} was interrupted")
+        return report
+
+    async def _begin(self) -> None:
+        recipe = self.build.recipe
+        with self.open_commit() as (entries, blobs):
+            tree = GitTree(entries, blobs)
+            files = await asyncio.to_thread(list_context, tree, recipe.context, recipe.dockerfile)
+            order = BeginBuild(
+                subject=self.build.subject,
+                folder=f"{self.build.source}\0{recipe.context}\0{recipe.dockerfile}",
+                files=_encode_listing(files),
+                recipe=recipe,
+                is_rebuild=self.build.is_rebuild,
+                logins=self.logins,
+            )
+            report = await self._take(order)
+            self.log.follow(report.run)
+            if report.phase is not BuildPhase.RECEIVING:
+                return
+            self.log.activity = f"sending the files to {self.node}"
+            batches = _batches(blobs, files, report.missing)
+            while (batch := await asyncio.to_thread(next, batches, None)) is not None:
+                await self._take(batch)
+
+    async def _fetch(self, content: ImageContent) -> None:
+        offset = await asyncio.to_thread(self.store.append, content.digest, 0, b"", content.size_bytes)
+        while offset < content.size_bytes:
+            data = (await self._take(ReadImage(digest=content.digest, offset=offset))).data
+            if not data:
+                raise StackdError("build.failed", f"on {self.node}: a layer of the image is shorter than announced")
+            offset = await asyncio.to_thread(self.store.append, content.digest, offset, data, content.size_bytes)
+
+
+def _encode_listing(files: Sequence[ContextFile]) -> bytes:
+    listing = encode(files)
+    if len(listing) > MAX_LISTING_BYTES:
+        message = f"the build context has {len(files)} files, which is too many"
+        raise StackdError("build.context.too_large", message, hint="set build.context to a smaller directory")
+    return listing
+
+
+def _batches(blobs: Blobs, files: Sequence[ContextFile], missing: Sequence[int]) -> Iterator[SendFiles]:
+    """Yield the `missing` files in batches of about one piece. Only one file is in memory at a time."""
+    pieces: list[FilePiece] = []
+    size_bytes = 0
+    for index, data in zip(missing, blobs.read_all([files[index].object_id for index in missing]), strict=True):
+        for start in range(0, len(data) or 1, PIECE_BYTES):
+            pieces.append(FilePiece(index=index, data=data[start : start + PIECE_BYTES], is_continued=start > 0))
+            size_bytes += len(pieces[-1].data) + _FILE_BYTES
+            if size_bytes >= PIECE_BYTES:
+                yield SendFiles(pieces=tuple(pieces))
+                pieces = []
+                size_bytes = 0
+    yield SendFiles(pieces=tuple(pieces), is_last=True)

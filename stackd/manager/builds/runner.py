@@ -1,0 +1,150 @@
+"""The leader's controller that runs the wanted builds of sources on their builders, and records each image or failure."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from stackd.api.agent.builds import BuildReport, BuildRequest, BuildStep, EndBuild
+from stackd.api.agent.messages import BUILD_STEP
+from stackd.base.errors import StackdError, Unavailable
+from stackd.engine.admit.commands.builds import LAST_LINES
+from stackd.engine.admit.inputs import RecordBuildFailure
+from stackd.engine.state.builds import Build
+from stackd.engine.state.model import Cluster, Node, Source
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.builds.builders import BuildJob, plan_builds
+from stackd.manager.builds.progress import BuildLog, BuildProgress
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.interfaces import OpenBlob
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.session import SessionLookup
+from stackd.manager.images.built import record_image
+from stackd.manager.images.content_replicator import ContentReplicator
+from stackd.manager.images.registry_logins import unseal_login
+from stackd.util.imports import import_in_thread
+
+log = logging.getLogger(__name__)
+
+STEP_SECONDS = 240.0
+"""Time for a node's answer to one step. The first may have to wait while the build before it is cleaned up."""
+
+RETRY_SECONDS = 1.0
+INTERVAL_SECONDS = 30.0
+
+MAX_STARTS = 3
+"""Number of times that Docker is started for one build. The build itself may be what brings its node down."""
+
+
+class BuildRunner:
+    """Runs one build at a time on each builder. `last_snapshot` returns the commit that a source's poller has read.
+
+    Call `attach` before the controller runs.
+    """
+
+    _writer: Writer
+    _contents: ContentReplicator
+    _session_of: SessionLookup
+
+    def __init__(self, last_snapshot: Callable[[str], SourceSnapshot | None], open_blob: OpenBlob) -> None:
+        self.progress = BuildProgress()
+        self._last_snapshot = last_snapshot
+        self._open_blob = open_blob
+        self._jobs: dict[str, BuildJob] = {}
+        self.controller = Controller("builds", self.reconcile, (Build, Cluster, Node, Source, SourceStatus), INTERVAL_SECONDS)
+
+    def attach(self, writer: Writer, contents: ContentReplicator, session_of: SessionLookup) -> None:
+        self._writer = writer
+        self._contents = contents
+        self._session_of = session_of
+
+    async def reconcile(self) -> None:
+        queue = plan_builds(self._writer.view, self._jobs)
+        jobs = {job.id: job for job in queue.jobs}
+        for job_id, job in self._jobs.items():
+            if job_id not in jobs:
+                self._end(job)
+        self._jobs = jobs
+        self.progress.waits = queue.waits
+        self.controller.keep_jobs({job.id: partial(self._run, job) for job in queue.jobs})
+
+    def _end(self, job: BuildJob) -> None:
+        """Tell the node that a build is over. A leader that only steps down doesn't, so that the next one can continue."""
+        with suppress(Unavailable):  # the node gives the build up by itself
+            self._session_of(job.node).queries.tell(BUILD_STEP, BuildRequest(build=job.id, step=EndBuild()))
+
+    async def _run(self, job: BuildJob) -> None:
+        output = self.progress.open(job.build.key)
+        output.activity = f"starting on {self._node_name(job)}"
+        try:
+            await import_in_thread("stackd.manager.builds.remote_build")
+            await self._build_until_answered(job, output)
+        except StackdError as error:
+            await self._record_failure(job, error, output)
+        finally:
+            output.activity = ""
+
+    async def _build_until_answered(self, job: BuildJob, output: BuildLog) -> None:
+        """Build and record the image, through lost connections and restarts of the node. Raises the build's StackdError."""
+        started = set()
+        while True:
+            try:
+                return await self._build(job, output)
+            except StackdError as error:
+                if not isinstance(error, Unavailable) and error.code != "source.git.failed":  # a new mirror is being fetched
+                    raise
+                output.activity = f"waiting for the builder {self._node_name(job)}: {error.message}"
+                output.step = ""
+                if output.next_line:
+                    started.add(output.run)
+                if len(started) >= MAX_STARTS:
+                    message = f"the build on {self._node_name(job)} was interrupted {MAX_STARTS} times"
+                    raise StackdError("build.interrupted", message, hint="check that node's memory and log") from error
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _build(self, job: BuildJob, output: BuildLog) -> None:
+        from stackd.manager.builds.remote_build import RemoteBuild  # lazy: most clusters have no builder
+
+        view = self._writer.view
+        build = view.builds.get(job.build.key) or job.build  # its commit moves on while its inputs stay
+        self._session_of(job.node)  # before the commit is read in vain
+        snapshot = self._last_snapshot(build.source)
+        if snapshot is None or snapshot.label != build.commit or snapshot.open_commit is None:
+            raise Unavailable("source.starting", f"the leader has not read commit {build.commit[:12]} yet")
+        sealed_logins = view.cluster.logins if view.cluster is not None else ()
+        remote = RemoteBuild(
+            build=build,
+            node=self._node_name(job),
+            ask=partial(self._ask, job),
+            open_commit=snapshot.open_commit,
+            logins=tuple(unseal_login(login, self._open_blob) for login in sealed_logins),
+            store=self._contents.store,
+            log=output,
+        )
+        await record_image(self._writer, self._contents, build.key, await remote.run(), self._principal(job))
+
+    async def _ask(self, job: BuildJob, step: BuildStep) -> BuildReport:
+        return await self._session_of(job.node).queries.ask(BUILD_STEP, BuildRequest(build=job.id, step=step), STEP_SECONDS)
+
+    async def _record_failure(self, job: BuildJob, error: StackdError, output: BuildLog) -> None:
+        log.info("build failed: services=%s code=%s reason=%s", job.build.subject, error.code, error.message)
+        failure = RecordBuildFailure(
+            build=job.build.key,
+            attempt=job.build.attempt,
+            error=f"{error.message} ({error.hint})" if error.hint else error.message,
+            last_lines=tuple(filter(None, output.lines))[-LAST_LINES:],
+            principal=self._principal(job),
+        )
+        await self._writer.submit(failure)  # which is refused if a newer commit has come
+
+    def _node_name(self, job: BuildJob) -> str:
+        return node_name(self._writer.view, job.node)
+
+    def _principal(self, job: BuildJob) -> Principal:
+        return Principal(kind=PrincipalKind.NODE, name=self._node_name(job))
