@@ -50,6 +50,13 @@ class FakeRegistry:
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
+            def handle(self) -> None:
+                """Refuse a TLS handshake as Go's servers do, which is what makes containerd try plain HTTP."""
+                if self.rfile.peek(1)[:1] == b"\x16":
+                    self.wfile.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+                else:
+                    super().handle()
+
             def do_GET(self) -> None:
                 registry.handle(self)
 
