@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import secrets
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -20,9 +21,11 @@ from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
 from stackd.base.errors import StackdError
 from stackd.base.records import decoder
+from stackd.builds.base_images import base_images
 from stackd.builds.client import check_client, client_environment
 from stackd.builds.docker import DockerBuild, build_options
 from stackd.builds.folder import BuildFolder, ContextFile
+from stackd.images.logins import registry_of
 from stackd.util.retry import first_of, wait_event
 from stackd.util.threads import run_detached
 
@@ -41,6 +44,9 @@ GUARD_SECONDS = 0.1
 
 KEPT_LINES = 500
 """Lines of output that are kept for the leader. It misses some only if Docker writes more between two of its requests."""
+
+_STEP_DIGEST = re.compile(r"#\d+ sha256:[0-9a-f]{64}")
+"""A line that Docker 20.10 prints for each step. It would crowd out the last lines that explain a failure."""
 
 _decode_files = decoder(tuple[ContextFile, ...]).decode
 
@@ -69,6 +75,7 @@ class NodeBuild:
         self._batches: asyncio.Queue[SendFiles] = asyncio.Queue()
         self._lines: deque[str] = deque(maxlen=KEPT_LINES)
         self._line_count = 0
+        self._deadline = 0.0
         self._image: ExportedImage | None = None
         self._error: StackdError | None = None
         self._wants_files = asyncio.Event()
@@ -182,13 +189,15 @@ class NodeBuild:
             await _in_thread(prune_cache, workshop.engine_address)
         folder = BuildFolder(await _in_thread(use_folder, workshop.directory, self._order.folder))
         await self._receive_files(folder, guard)
+        self._deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
         self._enter(BuildPhase.RUNNING)
         log.info("building: services=%s", self._order.subject)
         environment = resources.enter_context(
             client_environment(workshop.engine_address, self._order.logins, workshop.directory)
         )
         with workshop.images.logins.also_trusting(self._order.logins):
-            image_id = await self._run_docker(folder, environment, guard)
+            options = await self._prepare_bases(folder, guard)
+            image_id = await self._run_docker(folder, options, environment, guard)
         workshop.images.own_built(image_id)
         export = partial(export_image, image_id, environment, workshop.images.data_root, workshop.directory)
         self._image = await _in_thread(export, workshop.layer_digests, guard.check_disks)
@@ -226,24 +235,48 @@ class NodeBuild:
         for piece in pieces:
             folder.write(self._files[piece.index], piece.data, is_continued=piece.is_continued)
 
-    async def _run_docker(self, folder: BuildFolder, environment: dict[str, str], guard: HostGuard) -> str:
+    async def _prepare_bases(self, folder: BuildFolder, guard: HostGuard) -> list[str]:
+        """Pull the base images that BuildKit can't, and return the options that follow for the build.
+
+        The engine reads a registry's private CA at each pull, but its BuildKit in Docker 20.10 only when the engine starts.
+        """
+        order = self._order
+        logins = {login.registry: login for login in order.logins}
+        with_own_ca = {login.registry for login in order.logins if login.authority}
+        images = base_images(folder.dockerfile.read_text(errors="replace"), dict(order.recipe.args))
+        private = [image for image in images if registry_of(image) in with_own_ca]
+        for image in images if private and order.is_rebuild else private:
+            self._add_line(f"fetching {image}")
+            login = logins.get(registry_of(image))
+            pull = self._workshop.images.pull_base(image, order.recipe.platform, login, is_forced=order.is_rebuild)
+            pulling = asyncio.ensure_future(pull)
+            try:
+                await self._supervise(pulling, guard)
+            finally:
+                pulling.cancel()
+            pulling.result()
+        if not order.is_rebuild:
+            return []
+        return ["--no-cache"] if private else ["--no-cache", "--pull"]
+
+    async def _run_docker(
+        self, folder: BuildFolder, options: Sequence[str], environment: dict[str, str], guard: HostGuard
+    ) -> str:
         """Run `docker build`, and return the image's ID. It has ended when this returns, unless the daemon is stopping."""
         order = self._order
-        options = ["--progress=plain", *build_options(order.recipe.as_document(), order.recipe.platform)]
-        if order.is_rebuild:
-            options += ["--no-cache", "--pull"]
         docker = DockerBuild(
             order.subject,
             environment,
             context=str(folder.context),
             dockerfile=str(folder.dockerfile),
-            options=options,
+            options=["--progress=plain", *options, *build_options(order.recipe.as_document(), order.recipe.platform)],
             is_cancellable=True,
         )
         loop = asyncio.get_running_loop()
 
         def on_line(line: str) -> None:
-            loop.call_soon_threadsafe(self._add_line, line)
+            if not _STEP_DIGEST.fullmatch(line):
+                loop.call_soon_threadsafe(self._add_line, line)
 
         running = asyncio.wrap_future(run_detached(partial(docker.run, on_line), "docker build"))
         try:
@@ -262,13 +295,11 @@ class NodeBuild:
             await _in_thread(check_client)  # which names a missing program
             raise StackdError("build.failed", "docker build failed") from error
 
-    async def _supervise(self, running: asyncio.Future[str], guard: HostGuard) -> None:
+    async def _supervise(self, running: asyncio.Future[T], guard: HostGuard) -> None:
         """Wait for Docker. Raises StackdError if it must be stopped."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + TIMEOUT_SECONDS
         while not running.done():
             self._check_wanted()
-            if loop.time() >= deadline:
+            if asyncio.get_running_loop().time() >= self._deadline:
                 message = f"the build was stopped after {TIMEOUT_SECONDS / 60:g} minutes"
                 raise StackdError("build.timeout", message, hint="look for a step that hangs, or choose a faster builder")
             guard.expose_steps()

@@ -57,10 +57,14 @@ class DockerLogins(RegistryLogins):
 
     def credentials(self, image: str) -> Mapping[str, str] | None:
         """Return the credentials for an image in docker-py's format, or None if the cluster has no login for its registry."""
-        login = self.find(image)
-        if login is None or not (login.user or login.token):
-            return None
-        return {"IdentityToken": login.token} if login.token else {"username": login.user, "password": login.password}
+        return docker_credentials(self.find(image))
+
+
+def docker_credentials(login: RegistryLogin | None) -> Mapping[str, str] | None:
+    """Convert a login to docker-py's format, or return None if it has no credentials."""
+    if login is None or not (login.user or login.token):
+        return None
+    return {"IdentityToken": login.token} if login.token else {"username": login.user, "password": login.password}
 
 
 def _write(path: Path, text: str) -> None:
