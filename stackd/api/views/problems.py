@@ -30,6 +30,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `expected`: an operator has asked for this state, so it is not notified. `remind_daily`: it is notified again every day.
     - `failure`: an ID that the problems of one failed release share. It begins with the ID of the release's revision. One of
       them describes the failure, and each other `is_consequence`.
+    - `build`: identifies the build that a builder is to run.
     """
 
     level: str
@@ -57,6 +58,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     rolls_back_stack: bool = False
     failure: str = ""
     is_consequence: bool = False
+    build: str = ""
 
 
 class WarningView(View, frozen=True, kw_only=True):

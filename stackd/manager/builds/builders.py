@@ -1,4 +1,4 @@
-"""Finds a source's builder, and decides which build each builder runs now. No I/O."""
+"""Decides which build each builder runs now. No I/O."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.builds import Build
-from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.view import View
-from stackd.manager.core.lookup import find_node, node_name
+from stackd.manager.core.lookup import find_builder, node_name
 
 
 class BuildJob(NamedTuple):
@@ -29,14 +28,6 @@ class BuildQueue(NamedTuple):
 
     jobs: list[BuildJob]
     waits: dict[str, str]
-
-
-def find_builder(view: View, name: str) -> NodeId:
-    """Return the node with this entry in the cluster file, or else with this ID or host name. Raises StackdError."""
-    for entry in declaration(view).nodes:
-        if entry.name == name and entry.node_id in view.nodes:
-            return entry.node_id
-    return find_node(view, name).id
 
 
 def plan_builds(view: View, running: Container[str]) -> BuildQueue:

@@ -13,8 +13,8 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
-from stackd.manager.builds.builders import find_builder
 from stackd.manager.builds.progress import BuildProgress
+from stackd.manager.core.lookup import find_builder
 from stackd.manager.dispatcher.session import SessionLookup
 
 CHECK_SECONDS = 8.0
@@ -58,5 +58,5 @@ class BuilderHandlers:
             f"builds on {name} have no hard limit for memory or disk space: stackd stops a build when either runs low, "
             "but one that takes them very fast can harm the tasks there"
         )
-        hint = "to rule that out, build on a node that `stackd node drain` keeps free of tasks"
+        hint = "to rule that out, build on a node without tasks: `stackd node update --availability drain NODE`"
         return api.BuilderFindingView(message=message, hint=hint)

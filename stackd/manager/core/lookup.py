@@ -6,6 +6,7 @@ from stackd.api.cluster import ambiguous_node_error
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.refusal import hint_for_service
+from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.model import Node, Service
 from stackd.engine.state.view import View
 
@@ -25,6 +26,14 @@ def find_node(view: View, name: str) -> Node:
     if len(named) > 1:
         raise ambiguous_node_error(name, ((node.id, _state(view, node)) for node in named))
     return named[0]
+
+
+def find_builder(view: View, name: str) -> NodeId:
+    """Return the node with this entry in the cluster file, or else with this ID or host name. Raises StackdError."""
+    for entry in declaration(view).nodes:
+        if entry.name == name and entry.node_id in view.nodes:
+            return entry.node_id
+    return find_node(view, name).id
 
 
 def service_not_found(view: View, name: str, what: str = "service or task") -> NotFound:

@@ -6,13 +6,15 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.control.commits import CommitState
 from stackd.api.views import ProblemView, rfc3339
+from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import awaited_builds
-from stackd.engine.state.values import FailureEvidence, Wait
+from stackd.engine.state.source_builds import awaited_builds, wanted_builds
+from stackd.engine.state.values import FailureEvidence, NodeState, Wait
 from stackd.engine.state.view import View
 from stackd.gitops.runner import COMMIT_DIGITS
+from stackd.manager.core.lookup import find_builder
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.views.stack_results import Finding
 
@@ -53,14 +55,44 @@ def build_problems(view: View) -> Iterator[ProblemView]:
             yield _problem(view, source, build)
 
 
+def builds_underway(view: View, source: Source) -> list[Build]:
+    """Return the builds that a source's stacks wait for, if they get their images without a person."""
+    status = view.source_statuses.get(source.name)
+    if status is None or source.suspension is not None or not source.builder or _builder_obstacle(view, source):
+        return []
+    builds = list(filter(None, (view.builds.get(wait.build) for wait in status.waits if wait.build)))
+    failed = {build.stack for build in builds if build.state is BuildState.FAILED}
+    arrived = [build for build in builds if build.state is BuildState.BUILT and not status.error]
+    return [build for build in (*wanted_builds(view, source), *arrived) if build.stack not in failed]
+
+
+def _builder_obstacle(view: View, source: Source) -> str:
+    """Return why a source's builder takes no build, or "" if it does or there is none."""
+    if not source.builder:
+        return ""
+    try:
+        status = view.node_statuses.get(find_builder(view, source.builder))
+    except StackdError as error:
+        return f"its builder is unknown: {error.message}"
+    if status is not None and status.state is NodeState.DOWN:
+        return f"its builder {source.builder} is down"
+    return ""
+
+
 def _problem(view: View, source: Source, build: Build) -> ProblemView:
     commit = f"commit {build.commit[:COMMIT_DIGITS]} of source {source.name}"
     has_failed = build.state is BuildState.FAILED
+    is_underway = False
     if has_failed:
         what = f"the build of {build.subject} has failed for {commit}"
         why = build.error
         step = f"push a fix, or run `stackd sync {source.name} {'--retry' if source.builder else '--build'}`"
+    elif obstacle := _builder_obstacle(view, source):
+        what = f"{commit} is waiting for the build of {build.subject}"
+        why = obstacle
+        step = f"bring that node back, or run `stackd source update {source.name} --builder NODE`"
     elif source.builder:
+        is_underway = True
         what = f"{commit} is waiting for the build of {build.subject}"
         why = build_hint(source)
         step = f"run `stackd sync {source.name} --wait` to follow it"
@@ -69,7 +101,8 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         why = "the source has no builder"
         step = f"{build_hint(source)}, or `stackd source update {source.name} --builder NODE`"
     return ProblemView(
-        level=KNOW if source.builder and not has_failed else ACT,
+        level=KNOW if is_underway else ACT,
+        build=build.key if is_underway else "",
         kind="build-failed" if has_failed else "build",
         subject=build.stack,
         stack=build.stack,
