@@ -35,7 +35,7 @@ class WaitView(View, frozen=True, kw_only=True):
     incomplete | unhealthy | rolling | healthy (it passes at `until`) | linked (to a stack that waits for something else).
 
     With `build: true`, `reason` may be build. `message` then names the services, `build` identifies their build, and
-    `build_state` is wanted | failed | built.
+    `build_state` is wanted | failed | built. `progress` says how far the source's builder is.
     """
 
     stack: str
@@ -47,6 +47,7 @@ class WaitView(View, frozen=True, kw_only=True):
     message: str = ""
     build: str = ""
     build_state: str = ""
+    progress: str = ""
 
 
 class SkippedFileView(View, frozen=True, kw_only=True):

@@ -109,7 +109,8 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
             yield f"{what} for its promotion: {wait.message}{since}"
         elif wait.build:
             failure = ", which has failed" if wait.build_state == "failed" else ""
-            yield f"{what} for the build of {wait.message}{failure}{since}"
+            progress = f": {wait.progress}" if wait.progress else ""
+            yield f"{what} for the build of {wait.message}{failure}{progress}{since}"
         elif wait.image:
             yield f"{what} for the image {wait.image}{since}"
         else:

@@ -12,6 +12,7 @@ from stackd.base.errors import Refused
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.waiter import Report
 
@@ -27,14 +28,20 @@ def builds_underway(source: SourceView) -> list[WaitView]:
 
 def build_reports(daemon: Daemon, sources: Sequence[str], timeout: Duration) -> Generator[Report]:
     """Yield the progress of the sources' builds until none is underway. Raises RolloutTimedOut."""
+    outputs = BuildOutputs(daemon)
 
     def poll() -> PollResult:
         selected = (source for source in daemon.call(STATUS, Empty()).sources if source.name in sources)
         waits = [wait for source in selected for wait in builds_underway(source)]
-        lines = {wait.build: f"{wait.stack} is waiting for the build of {wait.message}" for wait in waits}
-        return PollResult(lines, done=not waits)
+        lines = {wait.build: _describe(wait) for wait in waits}
+        return PollResult(lines, done=not waits, notes=outputs.read(waits))
 
     yield from poll_reports(poll, timeout, "the build continues; run the command again to keep waiting")
+
+
+def _describe(wait: WaitView) -> str:
+    line = f"{wait.stack} is waiting for the build of {wait.message}"
+    return f"{line}: {wait.progress}" if wait.progress else line
 
 
 def build_failure(source: str, result: CommitResultView) -> RolloutFailed:

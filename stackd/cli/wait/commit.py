@@ -17,10 +17,12 @@ from stackd.api.control.commits import (
 from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
+from stackd.api.views import WaitView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.builds import build_failure
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.progress import ProgressDisplay
@@ -42,6 +44,7 @@ class CommitWait:
         self._daemon = daemon
         self._request = request
         self._services: dict[str, None] = {}
+        self._outputs = BuildOutputs(daemon)
         self.result = CommitResultView(commit=request.commit, state=CommitState.PENDING, message="no manager has answered")
 
     def run(self, display: ProgressDisplay, timeout: Duration) -> None:
@@ -89,7 +92,15 @@ class CommitWait:
         services = self._daemon.call(SERVICES, ListRequest(names=names)).items if names else ()
         versions = {one.name: one.spec_version for one in services}
         report = Report.of_services(services, verdicts(services, RolloutExpectation(tuple(versions), submissions=versions)))
+        report = replace(report, notes=self._outputs.read(self._awaited_builds()))
         return replace(report, lines={"": self.describe(), **report.lines}) if self.result.state in _UNFINISHED else report
+
+    def _awaited_builds(self) -> list[WaitView]:
+        if self.result.state is not CommitState.PENDING:
+            return []
+        sources = self._daemon.call(STATUS, Empty()).sources
+        waits = (wait for source in sources if source.name == self._request.source for wait in source.waits)
+        return [wait for wait in waits if wait.stack in (self.result.stacks or (wait.stack,))]
 
     def _is_reverted(self) -> bool:
         if (later := self._daemon.call(COMMIT_RESULT, self._request)).state is CommitState.ROLLED_BACK:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
@@ -45,6 +45,7 @@ class PollResult:
 
     lines: Mapping[str, str]
     done: bool
+    notes: Sequence[str] = ()
 
 
 def wait_with_progress(invocation: Invocation, poll: Callable[[], PollResult], timeout: Duration, hint: str) -> None:
@@ -59,7 +60,7 @@ def poll_reports(poll: Callable[[], PollResult], timeout: Duration, hint: str) -
     """Yield the lines of each poll until the operation is done. Raises RolloutTimedOut."""
     lines: Mapping[str, str] = {}
     for result in polls(poll, timeout):
-        yield Report(lines := result.lines)
+        yield Report(lines := result.lines, notes=result.notes)
         if result.done:
             return
     raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *lines.values())), hint=hint)

@@ -20,11 +20,15 @@ from stackd.cli.wait.verdict import Verdict, canary_phases, progress_lines
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The state of a wait: the `lines` and `phases` of a `ProgressDisplay`, and the verdicts whose problems explain them."""
+    """The state of a wait: the `lines` and `phases` of a `ProgressDisplay`, and the verdicts whose problems explain them.
+
+    `notes` are printed once, and stay on the screen.
+    """
 
     lines: Mapping[str, str]
     phases: Mapping[str, str] = field(default_factory=dict)
     verdicts: Sequence[Verdict] = ()
+    notes: Sequence[str] = ()
 
     @classmethod
     def of_services(cls, services: Sequence[ServiceView], verdicts: Sequence[Verdict]) -> Report:
@@ -38,6 +42,8 @@ def follow(display: ProgressDisplay, reports: Generator[Report], hint: str) -> N
     try:
         with closing(reports):
             for report in reports:
+                if report.notes:
+                    display.note("\n".join(report.notes))
                 display.show(report.lines, report.phases)
                 for text in causes.news(report.verdicts):
                     display.note(text)

@@ -6,6 +6,9 @@ import re
 from collections import deque
 from collections.abc import Mapping, Sequence
 
+from msgspec.structs import replace
+
+from stackd.api.views import SourceView, StatusView
 from stackd.base.control_characters import escape_controls
 
 KEPT_BUILDS = 16
@@ -72,3 +75,13 @@ class BuildProgress:
         if log is None or not log.activity:
             return self.waits.get(key, "")
         return ", ".join(filter(None, (log.activity, log.step)))
+
+    def add_to(self, status: StatusView) -> StatusView:
+        """Return the status with the progress of each build that a stack waits for."""
+        if not self._logs and not self.waits:
+            return status
+        problems = tuple(replace(problem, why=self.describe(problem.build) or problem.why) for problem in status.problems or ())
+        return replace(status, problems=problems, sources=tuple(map(self._add_to_source, status.sources)))
+
+    def _add_to_source(self, source: SourceView) -> SourceView:
+        return replace(source, waits=tuple(replace(wait, progress=self.describe(wait.build)) for wait in source.waits))

@@ -103,7 +103,7 @@ class Control(DaemonHandlers):
         objects = ObjectHandlers(show, execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
         surveyor = TargetSurveyor(writer, backups)
-        status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
+        status = StatusHandlers(identity, writer, sealer, sources, tags, backups, builds)
         execs = ExecHandlers(view, execute, session_of)
         revisions = RevisionHandlers(writer, have_contents)
         plans = PlanHandlers(writer, planner, off_loop)

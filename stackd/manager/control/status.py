@@ -18,6 +18,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.store import View
 from stackd.engine.state.values import UserRole
 from stackd.manager import views
+from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.control.audit import requested_events, sync_actions
 from stackd.manager.control.handlers import ManagerIdentity, SourceControl
@@ -52,7 +53,9 @@ class StatusHandlers:
         sources: SourceControl,
         tags: TagResolver,
         backups: VolumeBackups,
+        builds: BuildProgress,
     ) -> None:
+        self._builds = builds
         self._identity = identity
         self._writer = writer
         self._sealer = sealer
@@ -98,7 +101,7 @@ class StatusHandlers:
             now=self._writer.now,
         )
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
-        return msgspec.structs.replace(status, newer_images=newer)
+        return msgspec.structs.replace(self._builds.add_to(status), newer_images=newer)
 
     @handles(service.SYNC)
     async def sync(self, request: service.SyncRequest, caller: Caller) -> StatusView:
