@@ -4,6 +4,8 @@ from tests.manual.machines import task_ids
 from tests.manual.pages import Page
 from tests.manual.reader import reader_of, serving
 from tests.manual.surroundings import admin_tools, builder, certificate, clone, one_service, push, registry, service
+from tests.support.hosts.build_client import build_client
+from tests.support.images.archives import busybox_image, docker_archive
 from tests.support.servers.docker_registry import USER
 
 PAGE = Page("guides/images-and-registries.md")
@@ -103,3 +105,19 @@ def test_a_commit_is_built_with_the_users_docker_and_again_for_a_patched_base_im
         assert user.get("127.0.0.1:8080") == "patched"
         user.type("stackd rollback shop --yes")
         assert user.get("127.0.0.1:8080") == "first"
+
+
+@PAGE.followed("Build on a node")
+@pytest.mark.needs("docker")
+def test_a_push_is_built_by_the_only_server(tmp_path):
+    with reader_of(tmp_path, docker=True, environment=build_client(tmp_path)) as user:
+        user.manager.load_image(busybox_image(form=docker_archive, name="busybox:latest"))
+        clone(user)
+        user.write("ops/.stackd.yaml", PAGE["Build from git"])
+        user.write("ops/compose.yaml", PAGE["Build from git", 1])
+        user.write("ops/Dockerfile", f"FROM busybox\nCMD {serving('built')}\n")
+        push(user)
+        user.type("stackd source add main --git ~/git/ops.git --detach")
+        user.follow(PAGE["Build on a node"])
+        user.type(PAGE.quoted("stackd sync --wait"))
+        assert build_of(user, "shop_web") == "built"
