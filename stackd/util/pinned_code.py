@@ -24,7 +24,7 @@ from stackd.util.syscalls import memfd_create
 log = logging.getLogger(__name__)
 
 DIRECTORY = "/var/tmp"
-"""Where the copy is stored. Unlike /tmp, this is on a disk."""
+"""The directory of the copy. Unlike /tmp, this is on a disk."""
 
 _LENGTH = struct.Struct("=I")
 _BYTECODE_HEADER = struct.Struct("<4sIII")
