@@ -49,16 +49,22 @@ def inherit_served_ports(draft: Draft) -> None:
         return service
 
     other_replica = cache(partial(_newest_of_service, draft))
+    without_earlier_tasks = set[ServiceId]()
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
         former = draft.former(Task, task.id)
         is_due = former is None or (former.desired, task.desired) == (TaskState.READY, TaskState.RUNNING)
         if not is_due or (service := exposed_service(task.service_id)) is None:
             continue
-        before = _predecessor(draft, draft.tasks_in_slots(service.id, {slot_key(task)}), task.version)
-        names = _inherit(draft, service, task.spec, before or other_replica(service.id))
-        owed = stored_names((*task.must_serve, *names.owed))
-        guessed = stored_names((*task.may_serve, *names.guessed))
-        if owed or guessed:
+        before = None
+        if service.id not in without_earlier_tasks:
+            in_slot = draft.tasks_in_slots(service.id, {slot_key(task)})
+            before = _predecessor(draft, in_slot, task.version) or other_replica(service.id)
+        if before is None:
+            without_earlier_tasks.add(service.id)
+        names = _inherit(draft, service, task.spec, before)
+        if names.owed or names.guessed:
+            owed = stored_names((*task.must_serve, *names.owed))
+            guessed = stored_names((*task.may_serve, *names.guessed))
             draft.put(replace(task, must_serve=owed, may_serve=guessed))
 
 
