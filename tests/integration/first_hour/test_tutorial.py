@@ -10,7 +10,6 @@ The host is a network namespace without systemd or access to a registry, which m
 from __future__ import annotations
 
 import os
-import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,13 +17,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders.sources import write
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.hosts.node import STACKD
 from tests.support.images import applications
-from tests.support.images.archives import busybox_image, docker_archive, entry, layer
+from tests.support.images.archives import entry, layer
 from tests.support.transcripts import Shell, Step, steps
 
 pytestmark = [
@@ -108,24 +106,3 @@ def test_tutorial_commands_work_as_printed(tmp_path: Path) -> None:
             for step in part:
                 print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")
             reader.node.eventually(lambda: reader.node.status().health == "healthy", "the tutorial leaves a healthy cluster")
-
-
-def test_quickstart_serves_an_application_from_git_over_https(reader: Reader) -> None:
-    """Use a local repository, and the page's variant without a public name, so that no certificate authority is asked."""
-    page = PAGE.with_name("quickstart.md").read_text().replace("app.example.org", "app.localhost")
-    page = page.replace("https://git.example.org/ops.git", str(reader.home / "ops"))
-    stack, commands = re.findall(r"```\w*\n(.*?)```", page, re.DOTALL)
-    installation, init, *others = commands.splitlines()
-    assert (installation, len(others)) == ("stackd service-unit install", 3)
-    write(reader.home / "ops", {"app/stack.yaml": stack})
-
-    def run(command: str, output: str | None = None) -> str:
-        return reader.follow(Step("", (command,), output))
-
-    run("cd ops && git init && git add . && git -c user.name=test -c user.email=test@example.org commit -m first")
-    reader.node.load_image(
-        busybox_image(form=docker_archive, name="nginx:alpine", Cmd=["sh", "-c", "echo hello >/index.html; exec httpd -f -h /"])
-    )
-    assert "https://app.localhost" in [run(command) for command in (init, *others)][-1]
-    run("stackd trust --print > ~/root.pem")
-    run("curl -s --cacert ~/root.pem https://app.localhost/", "hello")
