@@ -68,10 +68,17 @@ def stack_view(
 
 
 def _commit_of(view: View, stack: Stack) -> str:
-    """Return the commit that last changed a stack. The revision of a stack's rollback has its source's commit instead."""
+    """Return the commit that a stack runs.
+
+    The stack's own record doesn't name it after a rollback, whose revision has the source's commit. Nor does it after a
+    revert that found every service back already.
+    """
     revision = view.revisions.get(stack.revision)
-    history = view.stored_releases(stack.name) if revision is not None and revision.is_partial else []
-    return history[-1].label if history else revision_label(view, stack.revision)
+    is_partial = revision is not None and revision.is_partial
+    history = view.stored_releases(stack.name)
+    if history and (is_partial or history[-1].restores):
+        return history[-1].label
+    return revision_label(view, stack.revision)
 
 
 def _message(troubles: Iterable[ServiceCondition | None]) -> str:

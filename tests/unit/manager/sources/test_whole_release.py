@@ -58,6 +58,22 @@ def test_failed_release_returns_as_a_whole(tell, settings, top, how):
     tell(story, settings)
 
 
+def test_status_names_the_commit_to_which_a_stack_of_one_service_has_returned(tell):
+    async def story(team):
+        async def shown():
+            stacks = json.loads(await team.run("status -o json"))["stacks"]
+            return next(stack["revision"] for stack in stacks if stack["name"] == "shop")
+
+        await team.push(shop=stack(web="app:1"))
+        good = await shown()
+        await release(team, stack(web="bad"), 6)
+        assert await shown() == good
+        await release(team, stack(web="app:1"), 0)
+        assert await shown() == good
+
+    tell(story)
+
+
 @pytest.mark.parametrize("how", ["commit", "sync"])
 @pytest.mark.parametrize(
     ("settings", "top"),
