@@ -39,7 +39,7 @@ def test_demo_works_on_bare_debian_with_git_and_installs_no_development_tools() 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
 def test_readme_deploy_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
-    text = (CHECKOUT / "README.md").read_text().partition("\n## Deploy a stack\n")[2].partition("\n## ")[0]
+    text = (CHECKOUT / "README.md").read_text().partition("\n## Try it on your machine\n")[2].partition("\n## ")[0]
     output = run_documented_commands(machine, user, text)
     assert "hello_web.1" in output["stackd service ps hello_web"]
 

@@ -99,7 +99,7 @@ def reader(tmp_path):
         engine = stack.enter_context(private_dockerd(namespace=host.namespace, hostname="node1", firewall=True))
         engine.docker("load", data=applications.postgres_image())
         engine.docker("load", data=applications.gunicorn_image("python:3"))
-        cluster = stack.enter_context(cluster_of(1, engines=[engine], network=network, started=False))
+        cluster = stack.enter_context(cluster_of(2, engines=[engine], network=network, started=False))
         cluster[0].environment = build_client(tmp_path)
         cluster[0].start()
         yield Reader(tmp_path, cluster)

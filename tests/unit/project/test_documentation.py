@@ -94,3 +94,9 @@ def test_every_project_file_named_in_docs_or_code_exists() -> None:
     named = {(file.name, path) for file in files for path in _FILE.findall(file.read_text())}
     assert len(named) > 10
     assert [(file, path) for file, path in sorted(named) if not (ROOT / path).exists()] == []
+
+
+def test_readme_deploys_an_application_with_the_commands_that_are_tested_for_the_quickstart():
+    set_up, deploy, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
+    (shown,) = (step for step in steps(ROOT / "README.md") if step.section == "Deploy your application")
+    assert shown.commands == set_up.commands + deploy.commands
