@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from stackd.cli.main import cli
+from tests.support.transcripts import steps
 from tests.unit.project.source import Module, modules
 
 ROOT = Path(__file__).parents[3]
