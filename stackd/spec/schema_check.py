@@ -16,17 +16,13 @@ from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems
 from stackd.spec.schema import schema_text
-from stackd.spec.schema_match import matches
 
 _TYPES = {"object": "a mapping", "array": "a list", "integer": "an integer", "boolean": "true or false", "null": "empty"}
 
 
 def mismatches(schema: str, root: Node) -> list[Problem]:
     """Check a file against the schema called `schema`. The codes are those of settings, where a mismatch is an error."""
-    document = plain(root)
-    if matches(inlined_schema(schema), document):
-        return []
-    errors = sorted(_validator(schema).iter_errors(document), key=lambda one: list(map(str, one.path)))
+    errors = sorted(_validator(schema).iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
     return [_mismatch(_cause(error), root) for error in errors]
 
 
@@ -42,7 +38,7 @@ def stack_editor_warnings(stacks: Iterable[LoadedStack]) -> Iterator[Problem]:
     texts = {}
     for stack in stacks:
         intact = () if stack.env_file_format == COMPOSE_FORMAT else stack.sources.roots()  # Compose's rules edit the trees
-        sound = {root.source for root in intact if matches(inlined_schema("stack"), plain(root, as_written=True))}
+        sound = {root.source for root in intact if _validator("stack").is_valid(plain(root, as_written=True))}
         texts.update({one.file: one.text for one in stack.sources.texts() if one not in sound})
     for file, text in texts.items():
         yield from editor_warnings("stack", text.encode(), file)
@@ -50,28 +46,22 @@ def stack_editor_warnings(stacks: Iterable[LoadedStack]) -> Iterator[Problem]:
 
 @cache
 def _validator(schema: str) -> Any:
-    from jsonschema import Draft7Validator  # imported lazily: only a mismatch needs it
+    from jsonschema import Draft7Validator  # imported lazily: workers and most commands never need it
 
-    return Draft7Validator(inlined_schema(schema))
+    root = json.loads(schema_text(schema))
+    return Draft7Validator(_inline_references(root, root))
 
 
-@cache
-def inlined_schema(schema: str) -> Any:
-    """Return the schema called `schema`, with each `$ref` replaced by its target. No schema is recursive."""
-    references: list[dict[str, Any]] = []
-
-    def note_reference(part: dict[str, Any]) -> dict[str, Any]:
-        if "$ref" in part:
-            references.append(part)
-        return part
-
-    root = json.loads(schema_text(schema), object_hook=note_reference)
-    for reference in references:
-        while "$ref" in reference:
-            target = reduce(getitem, reference["$ref"].split("/")[1:], root)
-            reference.clear()
-            reference.update(target)
-    return root
+def _inline_references(part: Any, root: Any) -> Any:
+    """Replace each `$ref` with its target, which saves a third of the validation time. No schema is recursive."""
+    match part:
+        case {"$ref": str(pointer)}:
+            return _inline_references(reduce(getitem, pointer.split("/")[1:], root), root)
+        case dict():
+            return {key: _inline_references(value, root) for key, value in part.items()}
+        case list():
+            return [_inline_references(item, root) for item in part]
+    return part
 
 
 def _cause(error: Any) -> Any:

@@ -14,15 +14,19 @@ from stackd.cli.main import Invocation, run
 code = run(sys.argv[1:], Invocation())
 print(code, *sys.modules)
 """
-NEVER = {"cryptography", "jsonschema", "rich", "stackd.spec.routing.traefik"}
+NEVER = {"cryptography", "rich", "stackd.spec.routing.traefik"}
 
 
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "unused"),
     [
-        ("--help", "0", {"msgspec", "stackd.api.views"}),
+        ("--help", "0", {"jsonschema", "msgspec", "stackd.api.views"}),
         ("validate -f shop.yaml", "0", {"asyncio", "grpc", "stackd.spec.template"}),
-        ("status --host unix:///nonexistent/stackd.sock", "1", {"ruamel.yaml", "stackd.engine.admit", "stackd.spec.plain"}),
+        (
+            "status --host unix:///nonexistent/stackd.sock",
+            "1",
+            {"jsonschema", "ruamel.yaml", "stackd.engine.admit", "stackd.spec.plain"},
+        ),
     ],
 )
 def test_command_imports_only_the_code_that_it_runs(tmp_path: Path, arguments: str, exit_code: str, unused: set[str]) -> None:
