@@ -22,26 +22,35 @@ _TYPES = {"object": "a mapping", "array": "a list", "integer": "an integer", "bo
 
 def mismatches(schema: str, root: Node) -> list[Problem]:
     """Check a file against the schema called `schema`. The codes are those of settings, where a mismatch is an error."""
-    errors = sorted(_validator(schema).iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
-    return [_mismatch(_cause(error), root) for error in errors]
+    return _find_mismatches(_validator(schema), root)
 
 
 def editor_warnings(schema: str, text: bytes, file: str) -> Iterator[Problem]:
     """Yield a warning for each place that an editor would mark in a file that loads. Like the editor, expand no variables."""
-    for one in mismatches(schema, parse(text, file, Problems())):
-        message = f"stackd accepts this, but editors that use its schema don't: {one.message}"
-        yield Problem("spec.schema", message, one.position, one.hint, severity="warning")
+    return _find_warnings(_validator(schema), text, file)
 
 
 def stack_editor_warnings(stacks: Iterable[LoadedStack]) -> Iterator[Problem]:
     """Yield the `editor_warnings` of the files of stacks. A file is parsed again only if its tree may hide a mismatch."""
     texts = {}
+    validator = _remembering(_validator("stack"))
     for stack in stacks:
         intact = () if stack.env_file_format == COMPOSE_FORMAT else stack.sources.roots()  # Compose's rules edit the trees
-        sound = {root.source for root in intact if _validator("stack").is_valid(plain(root, as_written=True))}
+        sound = {root.source for root in intact if validator.is_valid(plain(root, as_written=True))}
         texts.update({one.file: one.text for one in stack.sources.texts() if one not in sound})
     for file, text in texts.items():
-        yield from editor_warnings("stack", text.encode(), file)
+        yield from _find_warnings(validator, text.encode(), file)
+
+
+def _find_mismatches(validator: Any, root: Node) -> list[Problem]:
+    errors = sorted(validator.iter_errors(plain(root)), key=lambda error: list(map(str, error.path)))
+    return [_mismatch(_cause(error), root) for error in errors]
+
+
+def _find_warnings(validator: Any, text: bytes, file: str) -> Iterator[Problem]:
+    for found in _find_mismatches(validator, parse(text, file, Problems())):
+        message = f"stackd accepts this, but editors that use its schema don't: {found.message}"
+        yield Problem("spec.schema", message, found.position, found.hint, severity="warning")
 
 
 @cache
@@ -50,6 +59,29 @@ def _validator(schema: str) -> Any:
 
     root = json.loads(schema_text(schema))
     return Draft7Validator(_inline_references(root, root))
+
+
+def _remembering(validator: Any) -> Any:
+    """Return a validator that doesn't check a key's value again once it has passed. Services repeat most of their settings."""
+    from jsonschema.validators import extend
+
+    passed: set[tuple[int, str]] = set()
+
+    def check_properties(current: Any, properties: dict[str, Any], mapping: Any, _schema: Any) -> Iterator[Any]:
+        if not isinstance(mapping, dict):
+            return
+        for key, value in mapping.items():
+            if key not in properties:
+                continue
+            pair = (id(properties[key]), repr(value))
+            if pair in passed:
+                continue
+            errors = list(current.descend(value, properties[key], path=key, schema_path=key))
+            if not errors:
+                passed.add(pair)
+            yield from errors
+
+    return extend(type(validator), {"properties": check_properties})(validator.schema)
 
 
 def _inline_references(part: Any, root: Any) -> Any:

@@ -87,3 +87,14 @@ def test_cluster_file_cannot_use_what_git_ignores(validate, tmp_path):
 )
 def test_file_that_loads_gets_a_warning_where_an_editor_would_mark_it(validate, files):
     assert (validate(files), validate({}, severity="warning")) == ([], [("spec.schema", 2)])
+
+
+def test_each_file_gets_its_warning_although_values_repeat(validate):
+    twice = app(more="cap_add: [CHOWN, CHOWN]")
+    files = {
+        "a.yaml": app(more="command: [CHOWN, CHOWN]"),
+        "b.yaml": twice,
+        "c.yaml": twice,
+        ".stackd.yaml": "dialect: compose",
+    }
+    assert validate(files, severity="warning") == [("spec.schema", 2)] * 2
