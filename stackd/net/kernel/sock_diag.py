@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv6Address
 from typing import NamedTuple
 
 from stackd.net.kernel import namespaces
@@ -16,6 +16,7 @@ from stackd.net.kernel.codec import DUMP, HEADER_BYTES, raw_message
 from stackd.net.kernel.netlink import NetlinkSocket
 
 _NETLINK_SOCK_DIAG = 4
+_TCPDIAG_GETSOCK = 18
 _SOCK_DIAG_BY_FAMILY = 20
 _TCP_LISTEN = 10
 
@@ -27,6 +28,11 @@ _INET_DIAG_INFO = 2
 
 _REQUEST = struct.Struct("=BBBxI48x")
 """`inet_diag_req_v2`: the family, the protocol, the wanted attributes and the states."""
+
+_LISTENERS_REQUEST = raw_message(_TCPDIAG_GETSOCK, DUMP, struct.pack("=52xI4x", 1 << _TCP_LISTEN))
+"""An `inet_diag_req` with only the states. Each request makes the kernel scan its table of listeners, which all namespaces
+share. Unlike `inet_diag_req_v2`, this one covers IPv4 and IPv6 in one scan.
+"""
 
 _ENDS = struct.Struct("!BB2xHH16x16s")
 """The start of `inet_diag_msg`: the family, the state, the local and the remote port, and the remote address."""
@@ -121,15 +127,16 @@ def listening_ports() -> set[int]:
 
 
 def _listeners(netlink: NetlinkSocket) -> list[tuple[int, int, bytes]]:
-    messages = (message for family in (socket.AF_INET, socket.AF_INET6) for message in netlink.dump(_request(family)))
-    return [_LISTENER.unpack_from(message, HEADER_BYTES) for message in messages]
+    return [_LISTENER.unpack_from(message, HEADER_BYTES) for message in netlink.dump(_LISTENERS_REQUEST)]
 
 
-def _request(family: int, states: int = 1 << _TCP_LISTEN, *, attributes: int = 0) -> bytes:
+def _request(family: int, states: int, *, attributes: int) -> bytes:
     return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, attributes, states))
 
 
 def unpack_address(packed: bytes) -> IPv4Address | IPv6Address:
     """Decode a socket's address. An IPv4-mapped one is returned as the IPv4 address that it stands for."""
-    address = ip_address(packed)
-    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
+    if len(packed) == 4:
+        return IPv4Address(packed)
+    address = IPv6Address(packed)
+    return address.ipv4_mapped or address
