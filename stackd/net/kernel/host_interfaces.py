@@ -18,7 +18,7 @@ _DOCKER_BRIDGES = ("docker", "br-")
 
 @dataclass(frozen=True, slots=True)
 class HostInterfaces:
-    """The interfaces and the IPv4 unicast routes of a host."""
+    """The interfaces and the IPv4 unicast routes of a host. Ports of bridges may be missing, because each task has one."""
 
     links: tuple[Link, ...]
     routes: tuple[Route, ...]
@@ -27,7 +27,12 @@ class HostInterfaces:
     def read(cls) -> HostInterfaces:
         """Read the interfaces and routes of the caller's network namespace. Raises OSError."""
         with Netlink() as netlink:
-            return cls(tuple(netlink.links()), tuple(netlink.unicast_routes()))
+            routes = tuple(netlink.unicast_routes())
+            links = netlink.links_without_master()
+            routed = {route.index for route in routes if route.index}
+            if not links or not routed <= {link.index for link in links}:  # an old kernel, or a route through a VRF's member
+                links = netlink.links()
+        return cls(tuple(links), routes)
 
     def has(self, name: str) -> bool:
         """Return True if the host has an interface with this name."""

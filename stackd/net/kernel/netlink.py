@@ -47,6 +47,7 @@ _RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST, _FR_ACT_TO_TBL = 2
 _RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK = 0, 253
 _RTN_UNREACHABLE = 7
 _LAST_METRIC = 65535
+_NO_MASTER = 0xFFFFFFFF
 _RECEIVE_BYTES = 1 << 16
 
 _UP = {"flags": _IFF_UP, "change": _IFF_UP}
@@ -147,8 +148,17 @@ class Netlink(NetlinkSocket):
 
     def links(self) -> list[Link]:
         """Return all interfaces of the namespace."""
+        return self._links()
+
+    def links_without_master(self) -> list[Link]:
+        """Return the interfaces that aren't part of a bridge, bond or VRF. Linux before 5.16 lacks the filter, and returns
+        none.
+        """
+        return self._links(IFLA_MASTER=_NO_MASTER)
+
+    def _links(self, **filters: int) -> list[Link]:
         links = []
-        for message in self.dump(dump_request("RTM_GETLINK", IFLA_EXT_MASK=_RTEXT_FILTER_SKIP_STATS)):
+        for message in self.dump(dump_request("RTM_GETLINK", IFLA_EXT_MASK=_RTEXT_FILTER_SKIP_STATS, **filters)):
             index, flags = struct.unpack_from("=4xiI", message, HEADER_BYTES)
             attributes = split_attributes(message, HEADER_BYTES + 16)
             name, alias = (_text(attributes.get(kind, b"")) for kind in (_IFLA_IFNAME, _IFLA_IFALIAS))

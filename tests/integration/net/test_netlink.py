@@ -13,9 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from stackd.net.kernel import masquerade, namespaces
+from stackd.net.kernel import masquerade, namespaces, sock_diag
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows
-from stackd.net.kernel.netlink import Link, Netlink
+from stackd.net.kernel.host_interfaces import HostInterfaces
+from stackd.net.kernel.netlink import Link, Netlink, NetlinkSocket
 from stackd.net.kernel.nftables import OwnedTable
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 
@@ -48,6 +49,60 @@ def test_netlink_socket_keeps_its_namespace_in_other_threads_and_in_an_event_loo
         with pytest.raises(FileExistsError):
             netlink.add_bridge("probe", MAC)
         assert (netlink.delete("probe"), netlink.delete("probe"), netlink.has("probe")) == (True, False, False)
+
+
+def test_listeners_of_both_families_are_read_with_one_request(namespace: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    requests = []
+    dump = NetlinkSocket.dump
+
+    def counting_dump(netlink: NetlinkSocket, request: bytes) -> list[bytes]:
+        requests.append(request)
+        return dump(netlink, request)
+
+    monkeypatch.setattr(NetlinkSocket, "dump", counting_dump)
+    run(namespace, "ip link set lo up")
+    with (
+        namespaces.inside(namespace, lambda: socket.create_server(("127.0.0.1", 80))),
+        namespaces.inside(namespace, lambda: socket.create_server(("::", 81), family=socket.AF_INET6)),
+        namespaces.inside(namespace, lambda: socket.create_connection(("127.0.0.1", 80))),
+    ):
+        found = sock_diag.listening_sockets(namespace)
+
+    assert {(str(address), port) for address, port in found} == {("127.0.0.1", 80), ("::", 81)}
+    assert len(requests) == 1
+
+
+def add_bridge_with_ports(namespace: str) -> None:
+    run(namespace, "ip link add stackd0 up type bridge")
+    run(namespace, "ip address add 10.9.0.1/24 dev stackd0")
+    run(namespace, "ip link add port0 up master stackd0 type veth peer name port1")
+    run(namespace, "ip link set port1 up master stackd0")
+
+
+def test_check_of_the_host_reads_no_port_of_a_task(namespace: str) -> None:
+    with Netlink.inside(namespace) as netlink:
+        if not netlink.links_without_master():
+            pytest.skip("the kernel is older than 5.16")
+    before = namespaces.inside(namespace, HostInterfaces.read)
+    add_bridge_with_ports(namespace)
+
+    host = namespaces.inside(namespace, HostInterfaces.read)
+
+    assert host.task_bridges == ("stackd0",)
+    assert len(host.links) == len(before.links) + 1
+
+
+def test_check_of_the_host_reads_a_port_that_has_a_route(namespace: str) -> None:
+    add_bridge_with_ports(namespace)
+    run(namespace, "ip address add 10.8.0.1/24 dev port0")
+
+    assert [link.name for link in namespaces.inside(namespace, HostInterfaces.read).uplinks] == ["port0"]
+
+
+def test_check_of_the_host_reads_all_interfaces_from_an_old_kernel(namespace: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Netlink, "links_without_master", lambda _netlink: [])
+
+    assert namespaces.inside(namespace, HostInterfaces.read).has("lo")
 
 
 def test_netlink_adds_routes_to_the_main_table(namespace: str) -> None:
