@@ -165,6 +165,7 @@ def test_a_build_outlives_its_leader_restarts_with_its_node_and_yields_to_a_newe
 @pytest.mark.parametrize("site", [1], indirect=True)
 def test_a_private_base_image_is_pulled_with_the_login_of_the_cluster(site, tmp_path):
     site.cluster.form(1)
+    site.engine.docker("rmi", "base:1")  # it has the same layer, which a pull would then skip
     host = site.builder.host_of
     with docker_registry.serving(tmp_path, host) as registry:
         image = busybox_image(form=docker_archive, name="private:1")
