@@ -3,7 +3,8 @@ x-stackd:
   defaults: "1.3"
 
 x-app: &app
-  image: documents:${TAG:?}
+  build: .
+  image: documents:${TAG:-latest}
   environment:
     DATABASE_PASSWORD: ${POSTGRES_PASSWORD:?}
     SECRET_KEY: ${SECRET_KEY:?}

@@ -214,13 +214,20 @@ def documents_image(example: Path, name: str = "documents:1", *extra: bytes) -> 
     return gunicorn_image(name, *_documents_layers(example), *extra)
 
 
+def documents_base_image(example: Path) -> bytes:
+    """Return the base of that application's Dockerfile. It has the requirements already, so its `pip` does nothing."""
+    programs = _layer(_programs("/usr/bin/install"), {"/usr/local/bin/pip": "#!/bin/sh\n"})
+    return _image("python:3.11-slim", (_gunicorn_layer(), *_documents_layers(example, with_code=False), programs))
+
+
 @functools.cache
-def _documents_layers(example: Path) -> tuple[bytes, bytes]:
+def _documents_layers(example: Path, *, with_code: bool = True) -> tuple[bytes, bytes]:
     with tempfile.TemporaryDirectory() as folder:
         packages = Path(folder, "usr/local/lib", Path("/usr/bin/python3").resolve().name, "dist-packages")
         pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
         subprocess.run([*pip, "install", "--target", packages, "-r", example / "requirements.txt"], check=True)
-        shutil.copytree(example / "documents", Path(folder, "app/documents"))
+        if with_code:
+            shutil.copytree(example / "documents", Path(folder, "app/documents"))
         files = [file for file in sorted(Path(folder).rglob("*")) if file.is_file() and file.suffix != ".po"]
         code = layer(
             *(
