@@ -9,9 +9,10 @@ from stackd.base.time import SECOND, Duration, after
 from stackd.engine.slots.entry_reach import nodes_holding_update
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.blocked_paths import blocked_paths, nodes_with_blocked_senders
-from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.dirty import PATHS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster, Node
+from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.status import BLOCKED_SENDERS_LEVEL, BlockedSender, NodeStatus
 from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH, NodeState
@@ -19,12 +20,16 @@ from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH, 
 FIRST_REPORT_TIME = Duration(30 * SECOND)
 """Time within which a daemon that has just started reports every path that it probes."""
 
+RETURN_TIME = Duration(20 * SECOND)
+"""Time after a node has become ready during which the reports of its paths may still describe its absence."""
+
 _STEERING_PATHS = (OVERLAY_PATH, ENCRYPTED_PATH, MESH_PATH)
 
 
 def record_blocked_paths(draft: Draft, dirty: Dirty) -> None:
     """Update `NodeStatus.blocked` after a change of nodes, and mark the routed services, whose health may depend on it."""
-    if draft.level < BLOCKED_SENDERS_LEVEL or not (draft.changed(NodeStatus) or draft.changed(Node) or draft.changed(Cluster)):
+    has_news = PATHS in dirty.services or draft.changed(NodeStatus) or draft.changed(Node) or draft.changed(Cluster)
+    if draft.level < BLOCKED_SENDERS_LEVEL or not has_news:
         return
     found = _find_blocked_senders(draft)
     earlier = filter(None, (draft.former(NodeStatus, key) for key in draft.changed(NodeStatus)))
@@ -45,12 +50,28 @@ def _find_blocked_senders(draft: Draft) -> dict[NodeId, set[BlockedSender]]:
     """Return what should be stored for each node that has or had a blocked path."""
     found: dict[NodeId, set[BlockedSender]] = {}
     for status in nodes_with_blocked_senders(draft):
-        found[status.id] = {sender for sender in status.blocked if _awaits_reports(draft, status, sender)}
+        standing = (block for block in status.blocked if _awaits_reports(draft, status, block))
+        found[status.id] = {_judge(draft, status, draft.node_statuses[block.node_id], block.path) for block in standing}
     for blocked in blocked_paths(draft):
         if blocked.path in _STEERING_PATHS:
-            senders = (BlockedSender(path=blocked.path, node_id=sender.id) for sender in blocked.senders)
+            senders = (_judge(draft, blocked.receiver, sender, blocked.path) for sender in blocked.senders)
             found.setdefault(blocked.receiver.id, set()).update(senders)
     return found
+
+
+def _judge(draft: Draft, receiver: NodeStatus, sender: NodeStatus, path: str) -> BlockedSender:
+    """Return the record of a blocked path. It is in doubt while its probes arrive again, and if it is new, until both of its
+    nodes have been back for a while.
+    """
+    certain = BlockedSender(path=path, node_id=sender.id)
+    doubted = replace(certain, is_in_doubt=True)
+    if any(report.path == path and host_of(sender) in report.recovering for report in receiver.description.paths):
+        return doubted
+    doubt_ends_at = after(max(receiver.at, sender.at), RETURN_TIME)
+    if certain in receiver.blocked or doubt_ends_at <= draft.now:
+        return certain
+    draft.wake(doubt_ends_at, PATHS)
+    return doubted
 
 
 def _awaits_reports(draft: Draft, receiver: NodeStatus, blocked: BlockedSender) -> bool:
@@ -64,5 +85,8 @@ def _awaits_reports(draft: Draft, receiver: NodeStatus, blocked: BlockedSender) 
 def _is_undecided(draft: Draft, status: NodeStatus, path: str) -> bool:
     if status.state is not NodeState.READY:
         return True
-    has_report = any(report.path == path for report in status.description.paths)
-    return not has_report and draft.now < after(status.at, FIRST_REPORT_TIME)
+    due = after(status.at, FIRST_REPORT_TIME)
+    if due <= draft.now or any(report.path == path for report in status.description.paths):
+        return False
+    draft.wake(due, PATHS)
+    return True

@@ -8,7 +8,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.slots.silent_peers import replaces_working_task
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.state.blocked_paths import is_blocked, network_path, nodes_with_blocked_senders
+from stackd.engine.state.blocked_paths import is_blocked, network_path, nodes_with_blocked_senders, stays_blocked
 from stackd.engine.state.model import OVERLAY, Service, Task
 from stackd.engine.state.routes import ingress_ports, routes_of
 from stackd.engine.state.values import NodeState
@@ -38,6 +38,13 @@ def is_beyond_entries(view: View, spec: TaskSpec, node_id: NodeId) -> bool:
     return bool(entries) and all(is_blocked(view, entry, node_id, paths) for entry in entries)
 
 
+def stay_beyond_entries(view: View, service: Service, nodes: Iterable[NodeId]) -> bool:
+    """Return True if none of the blocked paths from the entry nodes to a service's tasks on these nodes is in doubt."""
+    entries = working_entry_nodes(view)
+    paths = network_paths(view, spec_of(view, service.spec))[:1]
+    return all(stays_blocked(view, entry, node_id, paths) for node_id in nodes for entry in entries)
+
+
 def unreachable_nodes(view: View, service: Service) -> list[NodeId]:
     """Return the nodes of a routed service's tasks if no entry node reaches any of them."""
     if not _may_be_cut_off(view, service):
@@ -65,10 +72,10 @@ def nodes_holding_update(view: View, service: Service) -> list[NodeId]:
     return list({task.node_id for task in view.transitioning_tasks(service.id) if would_cut_off(view, service, task)})
 
 
-def describe_unreachable(view: View, nodes: Iterable[NodeId]) -> str:
+def describe_paths(view: View, nodes: Iterable[NodeId]) -> str:
     names = sorted(node_argument(view, node_id) for node_id in nodes)
     more = f" and {len(names) - NODES_SHOWN} more" if len(names) > NODES_SHOWN else ""
-    return f"the probes between the entry nodes and {', '.join(names[:NODES_SHOWN])}{more} don't arrive"
+    return f"between the entry nodes and {', '.join(names[:NODES_SHOWN])}{more}"
 
 
 def _may_be_cut_off(view: View, service: Service) -> bool:

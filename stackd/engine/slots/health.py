@@ -21,7 +21,7 @@ from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.crash_loops import find_crash_loop
 from stackd.engine.slots.dependencies import startup_wait_reason
-from stackd.engine.slots.entry_reach import describe_unreachable, nodes_holding_update, unreachable_nodes
+from stackd.engine.slots.entry_reach import describe_paths, nodes_holding_update, stay_beyond_entries, unreachable_nodes
 from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.members import describe_override, describe_wait
@@ -164,7 +164,7 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return worst.resolve()._replace(wait=wait) if worst else ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, wait)
     if worst is None and rollout is not None and rollout.state in ACTIVE:
         if nodes := nodes_holding_update(view, service):
-            return _unreachable(view, "the old tasks stay, because no entry node reaches the new ones", nodes)
+            return _unreachable(view, service, "the old tasks stay, because no entry node reaches the new ones", nodes)
         stop = next((condition for condition in conditions if condition.is_stop), None)
         return ServiceCondition(
             PROGRESSING, ConditionKind.UNDERWAY, f"{rollout.message}; {stop.what()}" if stop else rollout.message
@@ -173,12 +173,15 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
     if worst is not None:
         return worst.resolve()
     if nodes := unreachable_nodes(view, service):
-        return _unreachable(view, "no entry node reaches its tasks", nodes)
+        return _unreachable(view, service, "no entry node reaches its tasks", nodes)
     return None
 
 
-def _unreachable(view: View, what: str, nodes: list[NodeId]) -> ServiceCondition:
-    return ServiceCondition(DEGRADED, ConditionKind.UNREACHABLE, what, describe_unreachable(view, nodes))
+def _unreachable(view: View, service: Service, what: str, nodes: list[NodeId]) -> ServiceCondition:
+    between = describe_paths(view, nodes)
+    if stay_beyond_entries(view, service, nodes):
+        return ServiceCondition(DEGRADED, ConditionKind.UNREACHABLE, what, f"the probes {between} don't arrive")
+    return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"waiting for the probes {between}")
 
 
 def crash_loop_condition(view: View, service: Service) -> ServiceCondition | None:

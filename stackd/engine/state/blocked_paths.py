@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
 from stackd.engine.state.node_addresses import host_of
-from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.status import BlockedSender, NodeStatus
 from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH, NodeState
 from stackd.engine.state.view import View
 
@@ -57,9 +57,15 @@ def nodes_with_blocked_senders(view: View) -> list[NodeStatus]:
 
 def is_blocked(view: View, first: NodeId, second: NodeId, paths: Collection[str]) -> bool:
     """Return True if any of `paths` is blocked between two nodes. One direction is enough, as a connection needs both."""
-    return _misses(view, first, second, paths) or _misses(view, second, first, paths)
+    return next(_blocks_between(view, first, second, paths), None) is not None
 
 
-def _misses(view: View, receiver: NodeId, sender: NodeId, paths: Collection[str]) -> bool:
-    status = view.node_statuses.get(receiver)
-    return status is not None and any(blocked.node_id == sender and blocked.path in paths for blocked in status.blocked)
+def stays_blocked(view: View, first: NodeId, second: NodeId, paths: Collection[str]) -> bool:
+    """Return True if any of `paths` is blocked between two nodes, and nothing suggests that it has just opened."""
+    return any(not block.is_in_doubt for block in _blocks_between(view, first, second, paths))
+
+
+def _blocks_between(view: View, first: NodeId, second: NodeId, paths: Collection[str]) -> Iterator[BlockedSender]:
+    for receiver, sender in ((first, second), (second, first)):
+        if (status := view.node_statuses.get(receiver)) is not None:
+            yield from (block for block in status.blocked if block.node_id == sender and block.path in paths)

@@ -62,6 +62,9 @@ enabled.
 PREVIEWS = ServiceId("@previews")
 """Pseudo service ID for the expiry of previews: scheduling it for reconciliation removes those whose time is up."""
 
+PATHS = ServiceId("@paths")
+"""Pseudo service ID for the blocked paths between nodes: scheduling it for reconciliation judges them again."""
+
 _STABILITY_SUFFIX = "~"
 
 

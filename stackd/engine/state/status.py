@@ -43,12 +43,15 @@ BLOCKED_SENDERS_LEVEL = 9
 
 
 class BlockedSender(Record):
-    """A node whose probes on one path don't arrive."""
+    """A node whose probes on one path don't arrive. With `is_in_doubt`, the path may already be open again, so it is avoided
+    but fails no deployment.
+    """
 
     needs_level: ClassVar[int] = BLOCKED_SENDERS_LEVEL
 
     path: str
     node_id: NodeId
+    is_in_doubt: bool = False
 
 
 class NodeStatus(Record, tag="node-status"):

@@ -83,5 +83,8 @@ class PathTracker:
     @property
     def report(self) -> PathReport | None:
         """Return the result of the probes on this path, or None while it is too early to tell."""
+        if not self._is_reported:
+            return None
         silent = tuple(sorted(filter(self._is_silent, self._missed)))
-        return PathReport(path=self._path, silent=silent) if self._is_reported else None
+        recovering = tuple(peer for peer in silent if self._missed[peer] < SILENT_ROUNDS)
+        return PathReport(path=self._path, silent=silent, recovering=recovering)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import FullPass, RegisterNode, ReportNode, UpdateCluster, UpdateNode
+from stackd.engine.orchestrate.path_verdicts import FIRST_REPORT_TIME, RETURN_TIME
 from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, SPEC_FEATURES
@@ -32,9 +33,11 @@ class ProbedCluster(ToyCluster):
         self.isolate()
         if has_entry:
             self.submit(UpdateNode(id="node1", labels=((ENTRY_LABEL, "on"),), principal=TEST_USER))
+        self.round(RETURN_TIME)
 
-    def register(self, number, silent=(), *, has_report=True):
-        report = PathReport(path="overlay", silent=tuple(f"192.0.2.{other}" for other in silent))
+    def register(self, number, silent=(), *, has_report=True, is_recovering=False):
+        hosts = tuple(f"192.0.2.{other}" for other in silent)
+        report = PathReport(path="overlay", silent=hosts, recovering=hosts if is_recovering else ())
         features = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, *SPEC_FEATURES.values())
         description = replace(a_description(number), features=features, paths=(report,) if has_report else ())
         self.submit(RegisterNode(id=f"node{number}", description=description, address=f"192.0.2.{number}"))
@@ -235,6 +238,45 @@ def test_silence_of_a_stopped_daemon_is_no_block():
     cluster.submit(ReportNode(id="node2", state=NodeState.DISCONNECTED))
     cluster.register(1, [2])
     cluster.register(2, has_report=False)
+    assert cluster.health().converged
+
+
+@pytest.mark.parametrize("stays_blocked", [False, True])
+def test_deployment_waits_for_the_probes_of_a_node_that_has_just_returned(stays_blocked):
+    cluster = ProbedCluster()
+    cluster.release(node=2)
+    cluster.submit(ReportNode(id="node2", state=NodeState.DISCONNECTED))
+    cluster.register(1, [2])
+    cluster.register(2, [1, 3])
+    cluster.rounds(10, SECOND)
+    assert (cluster.places(), cluster.last_revision().state) == ([2], RevisionState.ROLLING)
+    assert cluster.health().message == "waiting for the probes between the entry nodes and host2"
+    if not stays_blocked:
+        cluster.isolate()
+    cluster.round(RETURN_TIME)
+    assert cluster.last_revision().state is (RevisionState.FAILED if stays_blocked else RevisionState.CONVERGED)
+
+
+def test_deployment_waits_while_a_flapping_path_recovers():
+    cluster = ProbedCluster()
+    cluster.isolate(2)
+    cluster.register(2, [1, 3], is_recovering=True)
+    cluster.release(node=2)
+    cluster.rounds(30, SECOND)
+    assert cluster.last_revision().state is RevisionState.ROLLING
+    cluster.isolate(2)
+    assert cluster.last_revision().state is RevisionState.FAILED
+
+
+def test_block_ends_by_itself_if_a_restarted_daemon_no_longer_probes_the_path():
+    cluster = ProbedCluster()
+    cluster.release(node=2)
+    cluster.settle()
+    cluster.isolate(2)
+    cluster.submit(ReportNode(id="node2", state=NodeState.DISCONNECTED))
+    cluster.register(2, has_report=False)
+    assert cluster.health().health == "degraded"
+    cluster.round(FIRST_REPORT_TIME)
     assert cluster.health().converged
 
 

@@ -67,12 +67,14 @@ class PathReport(Record):
     """The result of a node's connectivity probes for one kind of traffic between nodes, such as "overlay" (`net.probes`).
 
     It exists once the node has been sending those probes for a while. `silent` are the addresses of the nodes from which no
-    probes arrive, and `narrow` the nodes from which only small ones do.
+    probes arrive, and `narrow` the nodes from which only small ones do. `recovering` are those of `silent` whose probes arrive
+    again, and that are still listed because their path flaps.
     """
 
     path: str
     silent: tuple[str, ...] = ()
     narrow: Annotated[tuple[NarrowSender, ...], since(9)] = ()
+    recovering: Annotated[tuple[str, ...], since(9)] = ()
 
 
 class NodeDescription(Record):
