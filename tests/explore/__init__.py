@@ -4,6 +4,7 @@ shapes              the stacks that sequences start from      to add one, add it
 operations          what users and hosts do                   to add one, decorate it with @operation
 release_operations  those around a failed release
 rare_operations     those that only the simulator offers
+paths               those that block the paths between nodes, and the world in which nodes probe them
 witness             what is true, judged by the programs and the commits alone
 checks/             one module for each guarantee             to add one, add its class to CHECKS
 data/               the operations and the world of guarantee 7

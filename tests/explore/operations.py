@@ -333,7 +333,8 @@ def busiest_node(run):
 
 
 def has_spare_node(run):
-    return len(run.away) < len(NODES) - 1
+    usable = len(NODES) - run.shape.has_probes  # `web` may not run on the entry node then
+    return len(run.away) < usable - 1
 
 
 def _await_snapshot(run):

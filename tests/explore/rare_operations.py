@@ -71,6 +71,8 @@ async def cut_off_node(run):
     run.notify("node_left", node := busiest_node(run))
     run.world.cut_off(node, OUTAGE_SECONDS)
     run.expect_effects_within(OUTAGE_SECONDS + 20)
+    if run.shape.has_probes:
+        run.expect_effects_within(OUTAGE_SECONDS + 40)  # the paths may count as flapping
 
 
 @rare_operation("remove-node", has_spare_node)

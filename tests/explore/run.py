@@ -308,6 +308,9 @@ class Run:
     async def finish(self):
         """Let the cluster settle, and deploy a corrected file unless the last step did."""
         await self.settle()
+        if self.shape.has_probes and self.world.blocked:
+            await self.perform(Step("open-paths"))
+            await self.settle()
         if self.is_stopped:
             await self.perform(Step("start"))
             await self.settle()

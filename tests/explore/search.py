@@ -20,6 +20,7 @@ from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS, WITHOUT_B
 from tests.explore.data.world import DataWorld
 from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
+from tests.explore.paths import PATH_OPERATIONS, PathWorld
 from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, TWIN_SHAPES, shape_named
@@ -44,6 +45,9 @@ DATA_SPREAD = 12
 
 APPLICATION_SPREAD = 6
 """The same for the whole application."""
+
+PATH_SPREAD = 4
+"""The same for the shapes whose paths can be blocked."""
 
 CORRECTION_SPREAD = 8
 """One of this many sequences that need no correction still ends with one."""
@@ -72,6 +76,8 @@ def simulation(shape, seed, trace=None, *, checks=CHECKS, checks_invariants=Fals
     kind = MigratedWorld if shape.migrates_rows else DataWorld if shape.has_rows else SimulatedWorld
     if shape.has_proxy:
         kind = ApplicationWorld
+    if shape.has_probes:
+        kind = PathWorld
     world = (MemberWorld if shape.members else kind)(shape, seed, checks_invariants=checks_invariants)
     run = Run(shape, world, checks, trace)
     world.listener = run.notify
@@ -160,6 +166,8 @@ class Search:
             return self.draws(shape, steps, DATA_SPREAD)
         if names <= USUAL_OPERATIONS:
             return True
+        if shape.has_probes:
+            return self.draws(shape, steps, PATH_SPREAD)
         if shape.has_proxy:
             return self.draws(shape, steps, APPLICATION_SPREAD)
         if names <= set(RELEASE_OPERATIONS) and not shape.is_usual:
@@ -191,6 +199,8 @@ class _Walk:
         allowed = MEMBER_OPERATIONS if self._run.shape.members else allowed
         if self._run.shape.has_proxy:
             allowed = APPLICATION_OPERATIONS
+        if self._run.shape.has_probes:
+            allowed = PATH_OPERATIONS
         if self._run.shape.data_mount != NAMED:
             allowed = WITHOUT_BACKUPS | NEIGHBOURS
         allowed = self._run.shape.triples or allowed

@@ -101,6 +101,8 @@ class Shape:
     names_commit: bool = False
     """Its pipeline runs `sync --wait` with `--commit`."""
     has_route: bool = False
+    has_probes: bool = False
+    """The nodes probe each other, and `web` may not run on the entry node."""
     has_proxy: bool = False
     """`web` is an inner tier of an application with `defaults: "1.3"`."""
     has_canary: bool = False
@@ -185,7 +187,7 @@ class Shape:
             web["volumes"] = [self.data_mount]
         if self.fills_node:
             web["deploy"]["resources"] = {"reservations": {"memory": "9G"}}
-        if self.has_rows:
+        if self.has_rows or self.has_probes:
             web["deploy"]["placement"]["constraints"].append("node.labels.disk != true")
         if self.has_rows and self.data_mount == NAMED:
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
@@ -351,6 +353,8 @@ def shape_named(name):
 
 _COMPOSE_DATABASE = {"replicas": 1, "has_rows": True, "dialect": "compose", "prelude": ("add-target", "save-cluster")}
 
+_PROBED = {"replicas": 1, "has_route": True, "has_probes": True, "failure_action": "rollback", "reverts": True}
+
 SHAPES = {
     shape.name: shape
     for shape in (
@@ -433,6 +437,8 @@ SHAPES = {
             names_commit=True,
         ),
         _application(),
+        Shape("paths", order="start-first", **_PROBED),
+        Shape("paths-volume", has_volume=True, is_applied=True, **_PROBED),
     )
 }
 

@@ -10,6 +10,8 @@ from tests.explore.shapes import SHAPES
 @pytest.mark.parametrize("shape", SHAPES)
 def test_random_triples_of_operations_keep_the_guarantees(shape):
     sequences = 4 if SHAPES[shape].is_generated or SHAPES[shape].triples else 10
+    if SHAPES[shape].has_probes:
+        sequences = 2
     results = list(Search(tuple(OPERATIONS), depth=3, sample=sequences).results(SHAPES[shape]))
     assert [one for one in results if one.violations] == [], "trace a scenario with `python -m tests.explore SCENARIO`"
     assert len(results) > sequences // 5, "too many operations were refused"

@@ -54,6 +54,7 @@ SCENARIOS = {
     "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
     "application shared-change rollback": "no request fails while the database, web and the worker are replaced together",
     "application restart-stack +drain": "a tier whose restart waits for the database is still drained start-first",
+    "paths-volume partitions +good": "a node that returns from a partition doesn't fail a release as unreachable",
     "pipeline good +relabel": "a label change waits for the running migration",
     "group sick +kill-task": "a member that restarts during a bad release doesn't get it",
     "group kill-task +back-up-members": "a backup waits for a member that restarts after one crash",

@@ -54,6 +54,15 @@ class Witness:
         return [process for process in self.running(stack + suffix) if Program.of(process) not in asked]
 
     def works_as(self, release, stack, suffix=""):
+        """Return True if a stack runs exactly this release, all of it works, and its requests can reach it."""
+        return self.runs_as(release, stack, suffix) and not self.is_cut_off(stack + suffix)
+
+    def is_cut_off(self, stack):
+        """Return True if a firewall is between the entry node and every process of a stack's `web`."""
+        processes = self._run.running("web", stack)
+        return self._run.shape.has_probes and bool(processes) and all(map(self._run.world.is_behind_firewall, processes))
+
+    def runs_as(self, release, stack, suffix=""):
         """Return True if a stack runs exactly this release, and all of it works."""
         running = self.running(stack + suffix)
         if not release.part(stack).is_good or not all(map(self._has_answered, running)):

@@ -9,6 +9,9 @@ from tests.explore.shapes import Build
 NODES = (0, 1, 2)
 """Node 0 has the manager and the database, and is never lost."""
 
+ENTRY_NODE = 0
+"""The only entry node of a shape whose nodes probe each other."""
+
 HEALTHY_SECONDS, UNHEALTHY_SECONDS, MIGRATION_SECONDS = 2, 12, 6
 """The time until a good build passes its health check, until a sick one is stopped by it, and that a migration takes."""
 

@@ -12,6 +12,7 @@ from tests.explore.checks.health import Health
 from tests.explore.checks.hints import Hints
 from tests.explore.checks.holds import Holds, Retries
 from tests.explore.checks.migrations import Migrations
+from tests.explore.checks.paths import Paths
 from tests.explore.checks.quorum import Quorum
 from tests.explore.checks.rebuilds import Rebuilds
 from tests.explore.checks.requests import Requests
@@ -37,6 +38,7 @@ CHECKS = (
     Requests,
     Applications,
     Quorum,
+    Paths,
     Rebuilds,
     Hints,
     Restores,

@@ -68,6 +68,10 @@ class Check:
     def awaits_data(self):
         return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
 
+    def meets_blocked_path(self):
+        """Return True if a firewall is between the entry node and the service, or a node that its new tasks may need."""
+        return self.exempt(self.shape.has_probes and self.world.blocked, "a routed service or its new tasks, and isn't undone")
+
     def has_never_worked(self):
         """Return True if the first deployment on a rebuilt cluster didn't get the time to work."""
         return self.exempt(

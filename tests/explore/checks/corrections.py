@@ -62,7 +62,7 @@ class Corrections(Check):
             if self.awaits_data() and self._due and self._due.replicas <= self.shape.replicas:
                 return  # the release stays due
             self._due = None
-        if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
+        if self.is_stopped() or self.meets_blocked_path() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
         if self.exempt(
             self._has_members(self.run.release) and self.run.awaits_data(), "A release of members waits for a missing one"
