@@ -15,6 +15,7 @@ from stackd.api.transport.join_protocol import manager_answers
 from stackd.daemon.roles.listen_addresses import address_warnings
 from stackd.daemon.roles.traffic_address import advertised_host, choose_traffic_address, cluster_ip_version, observe_host
 from stackd.daemon.state.data_dir import DataDir, NodeMode
+from stackd.daemon.state.identity import Identity
 from stackd.engine.state.values import NodeWarning
 from stackd.util.threads import run_detached
 
@@ -26,7 +27,7 @@ CHECK_INTERVAL_SECONDS = 10.0
 """Interval at which an advertised name is resolved again, and an advertised address is looked for on the host."""
 
 MANAGER_INTERVAL_SECONDS = 60.0
-"""Interval at which a manager's advertise address is tried again, if it didn't answer when this node joined."""
+"""Interval at which a manager's advertise address is tried again, until it has answered this node once."""
 
 
 class AddressWatch:
@@ -35,8 +36,9 @@ class AddressWatch:
     def __init__(self, data_dir: DataDir, is_leader: Callable[[], bool]) -> None:
         self._data_dir = data_dir
         self._is_leader = is_leader
-        self._has_reached_manager = False
-        self._try_manager_at = 0.0
+        self._answered: set[str] = set()
+        self._failed_at: dict[str, float] = {}
+        """The time of the last attempt at each manager's advertise address that has yet to answer."""
 
     def traffic_address(self) -> str:
         """Return the IP address for the traffic of this node's tasks, or "" to leave the choice to the leader."""
@@ -53,7 +55,8 @@ class AddressWatch:
         yield from address_warnings(self._data_dir)
         if warning := choose_traffic_address(identity, is_leader=self._is_leader()).warning:
             yield warning
-        if identity.joined_manager in identity.managers and not self._has_reached_manager:
+        unconfirmed = self._unconfirmed_managers(identity)
+        if identity.joined_manager in unconfirmed:
             yield NodeWarning(
                 code=MANAGER_HIDDEN,
                 effect=f"it reaches a manager only at {identity.joined_at}, and may not reach that manager's tasks",
@@ -61,16 +64,26 @@ class AddressWatch:
                 hint="on that manager, run `stackd service-unit install --advertise-addr "
                 f"{ManagerAddress.parse(identity.joined_at).host}` with the daemon's other options",
             )
+        silent = [address for address in unconfirmed if address != identity.joined_manager and address in self._failed_at]
+        if silent:
+            yield NodeWarning(
+                code=MANAGER_HIDDEN,
+                effect="it will be cut off from the cluster if a manager that it cannot reach becomes the leader",
+                cause=f"no manager answers this node at {', '.join(silent)}",
+                hint="if that manager is up, run `stackd service-unit install --advertise-addr ADDRESS` there with the "
+                "daemon's other options, and an address that all nodes reach",
+            )
 
     async def run(self) -> None:
         """Check the addresses periodically, until cancelled."""
-        self._has_reached_manager = False
+        self._answered.clear()
+        self._failed_at.clear()
         while True:
             try:
                 await self._check_advertised_host()
             except OSError as error:
                 log.warning("failed to check the advertise address: error=%s", error)
-            await self._try_manager()
+            await self._try_managers()
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
     async def _check_advertised_host(self) -> None:
@@ -87,13 +100,23 @@ class AddressWatch:
             log.info("the advertised name has a new address: name=%s address=%s", found.host, found.ip)
         self._data_dir.save(msgspec.structs.replace(self._data_dir.identity, advertised_host=found))
 
-    async def _try_manager(self) -> None:
-        identity = self._data_dir.identity
+    def _unconfirmed_managers(self, identity: Identity) -> list[str]:
+        """Return the advertise addresses of the other managers that have never answered this node.
+
+        Only a node that had to keep its join address doubts them: it is outside the network on which a manager advertises.
+        """
+        if not identity.joined_at:
+            return []
+        return [address for address in identity.managers if address != identity.advertise and address not in self._answered]
+
+    async def _try_managers(self) -> None:
         credentials = self._data_dir.credentials
-        if identity.joined_manager not in identity.managers or self._has_reached_manager or credentials is None:
+        if credentials is None:
             return
-        if time.monotonic() < self._try_manager_at:
-            return
-        self._try_manager_at = time.monotonic() + MANAGER_INTERVAL_SECONDS
-        address = ManagerAddress.parse(identity.joined_manager).joiners
-        self._has_reached_manager = await manager_answers(address, credentials.material().roots)
+        for address in self._unconfirmed_managers(self._data_dir.identity):
+            if address in self._failed_at and time.monotonic() < self._failed_at[address] + MANAGER_INTERVAL_SECONDS:
+                continue
+            if await manager_answers(ManagerAddress.parse(address).joiners, credentials.material().roots):
+                self._answered.add(address)
+            else:
+                self._failed_at[address] = time.monotonic()

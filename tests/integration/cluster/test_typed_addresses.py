@@ -118,6 +118,25 @@ def test_nodes_keep_the_join_address_if_the_manager_advertises_an_unreachable_on
         cluster.eventually(lambda: "advertise" not in manager.cli("status").out, "the warning ends with its manager")
 
 
+def test_worker_that_keeps_its_join_address_warns_of_another_manager_that_it_cannot_reach() -> None:
+    with cluster_of(3) as cluster:
+        first, second, worker = cluster.nodes
+        add_address(first, "192.168.1.1/24")
+        add_address(second, "192.168.1.2/24")
+        run(first, "cluster", "init", "--advertise-addr", "192.168.1.1")
+        assert "cut off" not in join(cluster, worker)
+        join(cluster, second, "--advertise-addr", "192.168.1.2", role=Role.MANAGER)
+
+        cause = "no manager answers this node at 192.168.1.2:2377"
+        cluster.eventually(lambda: cause in " ".join(first.cli("status").out.split()), "the managers show the warning")
+        for command in ("status", "doctor"):
+            assert cause in " ".join(worker.cli(command).out.split())
+        assert "node node2: it will be cut off" not in first.cli("status").out
+
+        run(first, "node", "demote", "node2")
+        cluster.eventually(lambda: "cut off" not in first.cli("status").out, "the warning ends with its manager")
+
+
 @pytest.mark.needs("wireguard")
 def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
