@@ -265,7 +265,10 @@ def test_deployment_waits_while_a_flapping_path_recovers():
     cluster.rounds(30, SECOND)
     assert cluster.last_revision().state is RevisionState.ROLLING
     cluster.isolate(2)
-    assert cluster.last_revision().state is RevisionState.FAILED
+    failed = cluster.last_revision()
+    assert failed.state is RevisionState.FAILED
+    cluster.register(2, [1, 3], is_recovering=True)
+    assert cluster.last_revision() == failed, "the result doesn't flap with the path"
 
 
 def test_block_ends_by_itself_if_a_restarted_daemon_no_longer_probes_the_path():

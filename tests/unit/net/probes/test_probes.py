@@ -60,3 +60,14 @@ def test_only_a_flapping_path_must_stay_open_for_a_while_before_it_counts() -> N
     assert silence_after_outages() == [0, STEADY_ROUNDS]
     assert silence_after_outages(pause=FLAPPING_ROUNDS) == [0, 0]
     assert silence_after_outages(restarts=True) == [0, 0]
+
+
+def test_flapping_path_is_reported_as_recovering_only_while_its_probes_arrive() -> None:
+    tracker = PathTracker("overlay")
+    recovering = []
+    outage = [False] * SILENT_ROUNDS
+    for number, arrives in enumerate([True, *outage, True, *outage, True, *outage]):
+        arrived = {"peer": number} if arrives else {}
+        tracker.record_round(["peer"], arrived, arrived)
+        recovering.append(tracker.report is not None and tracker.report.recovering == ("peer",))
+    assert recovering == [False] * (2 * SILENT_ROUNDS + 2) + [True] * SILENT_ROUNDS + [False]
