@@ -50,8 +50,11 @@ def _find_blocked_senders(draft: Draft) -> dict[NodeId, set[BlockedSender]]:
     """Return what should be stored for each node that has or had a blocked path."""
     found: dict[NodeId, set[BlockedSender]] = {}
     for status in nodes_with_blocked_senders(draft):
-        standing = (block for block in status.blocked if _awaits_reports(draft, status, block))
-        found[status.id] = {_judge(draft, status, draft.node_statuses[block.node_id], block.path) for block in standing}
+        found[status.id] = set()
+        for block in status.blocked:
+            sender = draft.node_statuses.get(block.node_id)
+            if sender is not None and _awaits_reports(draft, status, sender, block.path):
+                found[status.id].add(_judge(draft, status, sender, block.path))
     for blocked in blocked_paths(draft):
         if blocked.path in _STEERING_PATHS:
             senders = (_judge(draft, blocked.receiver, sender, blocked.path) for sender in blocked.senders)
@@ -74,12 +77,11 @@ def _judge(draft: Draft, receiver: NodeStatus, sender: NodeStatus, path: str) ->
     return doubted
 
 
-def _awaits_reports(draft: Draft, receiver: NodeStatus, blocked: BlockedSender) -> bool:
+def _awaits_reports(draft: Draft, receiver: NodeStatus, sender: NodeStatus, path: str) -> bool:
     """Return True if a stored block stands because one of its nodes can't say anything about it at the moment."""
-    sender = draft.node_statuses.get(blocked.node_id)
-    if sender is None or NodeState.DOWN in (sender.state, receiver.state):
+    if NodeState.DOWN in (sender.state, receiver.state):
         return False
-    return _is_undecided(draft, receiver, blocked.path) or _is_undecided(draft, sender, blocked.path)
+    return _is_undecided(draft, receiver, path) or _is_undecided(draft, sender, path)
 
 
 def _is_undecided(draft: Draft, status: NodeStatus, path: str) -> bool:
