@@ -96,7 +96,7 @@ def test_networks_work_between_versions_and_the_upgrade_changes_no_task_address_
         for setting in NEW_SETTINGS:
             refused = manager.cli("cluster", "update", *setting)
             assert refused.code != 0, refused
-            assert ("node2" if late is worker else "older") in refused.err
+            assert late.name in refused.err
 
         upgrade(cluster, late)
         check_paths_stay_open(cluster)
