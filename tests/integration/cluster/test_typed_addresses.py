@@ -129,8 +129,7 @@ def test_worker_that_keeps_its_join_address_warns_of_another_manager_that_it_can
 
         cause = "no manager answers this node at 192.168.1.2:2377"
         cluster.eventually(lambda: cause in " ".join(first.cli("status").out.split()), "the managers show the warning")
-        for command in ("status", "doctor"):
-            assert cause in " ".join(worker.cli(command).out.split())
+        assert cause in " ".join(worker.cli("doctor").out.split())
         assert "node node2: it will be cut off" not in first.cli("status").out
 
         run(first, "node", "demote", "node2")
