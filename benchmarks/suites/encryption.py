@@ -50,7 +50,9 @@ def manual_wireguard(hosts: Sequence[Host], directory: Path) -> Iterator[str]:
                 host.run("ip", "link", "add", device, "type", "wireguard")
             except subprocess.CalledProcessError:
                 implementation = "wireguard-go"
-                host.run("sh", "-c", f"WG_I_PREFER_BUGGY_USERSPACE_TO_POLISHED_KMOD=1 wireguard-go {device} >/dev/null 2>&1")
+                # Like stackd's, it gets a session of its own, by which the kernel may share out the CPU.
+                start = f"WG_I_PREFER_BUGGY_USERSPACE_TO_POLISHED_KMOD=1 setsid --wait wireguard-go {device}"
+                host.run("sh", "-c", f"{start} >/dev/null 2>&1")
             stack.callback(host.run, "ip", "link", "delete", device)
             file = directory / device
             file.touch(mode=0o600)
