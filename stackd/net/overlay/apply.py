@@ -167,6 +167,7 @@ class OverlayKernel:
         if not namespaces.is_namespace(self.directory / network):
             self._close_netlink(network)
             namespaces.make(self.directory / network)
+            namespaces.inside(str(self.directory / network), _skip_bridge_netfilter)
         inside = self._netlink(network)
         try:
             index = inside.add_bridge(_BRIDGE, hardware_address(network.encode()))
@@ -241,6 +242,13 @@ class OverlayKernel:
     def _close_netlink(self, network: NetworkId) -> None:
         if netlink := self._sockets.pop(network, None):
             netlink.close()
+
+
+def _skip_bridge_netfilter() -> None:
+    """Stop br_netfilter from handling each packet in the caller's namespace, which has no rules for it to apply."""
+    for name in ("bridge-nf-call-iptables", "bridge-nf-call-ip6tables"):
+        with suppress(OSError):  # the module isn't loaded
+            Path("/proc/sys/net/bridge", name).write_text("0")
 
 
 def _supports_vxlan(namespace: int) -> bool:

@@ -161,11 +161,27 @@ def _render_tunnel(device: str, vnis: Collection[int], stage: TunnelStage) -> st
         oifname "{device}" drop
     }}
 """
+    if stage is not TunnelStage.OFF:
+        chains += _render_untracked(device)
     if stage is TunnelStage.ON:
         return chains + _render_no_clear_text(device)
     if vnis:
         return chains + _render_encrypted(device, vnis)
     return chains
+
+
+def _render_untracked(device: str) -> str:
+    """Return the nftables chains that spare VXLAN packets inside the WireGuard `device` the cost of conntrack and NAT."""
+    return f"""\
+    chain untracked_input {{
+        type filter hook prerouting priority raw
+        iifname "{device}" udp dport {vxlan_port()} notrack
+    }}
+    chain untracked_output {{
+        type filter hook output priority raw
+        oifname "{device}" udp dport {vxlan_port()} notrack
+    }}
+"""
 
 
 def _render_no_clear_text(device: str) -> str:
