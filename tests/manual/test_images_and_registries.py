@@ -40,7 +40,7 @@ def test_images_come_from_three_kinds_of_registry_and_a_pinned_one_stays(tmp_pat
             assert "ann" in user.follow(PAGE["Private registries"], words=login).splitlines()[-1]
             stack = PAGE["Pin an image"].yaml
             for name, place in (("web", ""), ("lan", "registry.lan:5000/library/"), ("own", "registry.example.com/library/")):
-                stack["services"][name] = service(f"{place}nginx:1.27")
+                stack["services"][name] = service(f"{place}nginx:1.27", **{"x-stackd": {"pin_image": False}})
             user.write("shop.yaml", stack)
             user.type("stackd apply -f shop.yaml")
 
