@@ -10,16 +10,15 @@ import subprocess
 import tarfile
 import tempfile
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
-from stackd.agent.builds.layer_store import OverlayStore
+from stackd.agent.builds.layer_store import StoredImage, StoredLayer, find_image
 from stackd.api.agent.builds import PIECE_BYTES, ImageContent
 from stackd.base.errors import StackdError
 from stackd.content.layout import LAYER_PREFIX, Layer, Layout, read_layer, split_archive
-from stackd.images.model import ImageConfig, parse_json
 
 log = logging.getLogger(__name__)
 
@@ -43,11 +42,11 @@ class ExportedImage(Protocol):
 
 
 class LayerDigests(dict[str, ImageContent]):
-    """The contents of recent layers by their diff IDs, so that an unchanged layer is not read at all."""
+    """The contents of recent layers by their digests in Docker, so that an unchanged layer is not read at all."""
 
-    def remember(self, diff_id: str, content: ImageContent) -> None:
-        self.pop(diff_id, None)
-        self[diff_id] = content
+    def remember(self, digest: str, content: ImageContent) -> None:
+        self.pop(digest, None)
+        self[digest] = content
         if len(self) > REMEMBERED_LAYERS:
             del self[next(iter(self))]
 
@@ -65,7 +64,7 @@ def export_image(
         spool = cleanup.enter_context(tempfile.TemporaryFile(dir=scratch))
         image: ExportedImage
         try:
-            image = _StoredImage(OverlayStore(Path(data_root)), image_id, known, _Spool(spool, check_disks))
+            image = _ImageInStore(find_image(Path(data_root), image_id), known, _Spool(spool, check_disks))
         except OSError as error:
             log.info("exporting with docker save, since single layers can't be read: image=%s reason=%s", image_id, error)
             spool.truncate(0)
@@ -146,65 +145,62 @@ def _save(image_id: str, environment: Mapping[str, str], spool: _Spool) -> None:
             process.kill()
 
 
-class _StoredImage:
-    """An image in Docker's classic store. A layer is copied from there only if it is new, or if the leader asks for it."""
+class _ImageInStore:
+    """An image in Docker's store. A layer is copied from there only if it is new, or if the leader asks for it."""
 
-    def __init__(self, store: OverlayStore, image_id: str, known: LayerDigests, spool: _Spool) -> None:
-        self._store = store
+    def __init__(self, image: StoredImage, known: LayerDigests, spool: _Spool) -> None:
         self._spool = spool
         self._lock = threading.Lock()
-        self._chains: dict[str, Sequence[str]] = {}
-        """The diff IDs up to each layer, by the digest of its content."""
+        self._layers: dict[str, StoredLayer] = {}
+        """The layers by the digests of their contents."""
         self._offsets: dict[str, int] = {}
-        config = store.read_config(image_id)
-        diff_ids = parse_json(config, ImageConfig, "the image's config").rootfs.diff_ids
-        layers = {}
-        for index, diff_id in enumerate(diff_ids):
-            chain = diff_ids[: index + 1]
-            layers[diff_id] = known.get(diff_id) or self._copy(chain)
-            known.remember(diff_id, layers[diff_id])
-            self._chains[layers[diff_id].digest] = chain
-        layout = _lay_out(image_id, config, diff_ids, layers)
+        contents = {}
+        for layer in image.layers:
+            content = known.get(layer.digest) or self._copy(layer)
+            known.remember(layer.digest, content)
+            contents[layer.digest] = content
+            self._layers[content.digest] = layer
+        layout = _lay_out(image, contents)
         self._layout = layout.encoded()
         self.contents = _contents_of(layout)
 
-    def _copy(self, chain: Sequence[str]) -> ImageContent:
+    def _copy(self, layer: StoredLayer) -> ImageContent:
         offset = self._spool.append([LAYER_PREFIX])
-        self._spool.append(self._store.read_layer(chain))
+        self._spool.append(layer.read())
         self._spool.file.seek(offset)
         digest = hashlib.file_digest(self._spool.file, "sha256").hexdigest()  # type: ignore[arg-type]  # a binary file
         self._offsets[digest] = offset
         return ImageContent(digest=digest, size_bytes=self._spool.file.tell() - offset)
 
     def read(self, digest: str, offset: int) -> bytes:
-        if digest not in self._chains:
+        if digest not in self._layers:
             return self._layout[offset : offset + PIECE_BYTES]
         size_bytes = next(content.size_bytes for content in self.contents if content.digest == digest)
         with self._lock:
             if digest not in self._offsets:
-                self._copy(self._chains[digest])
+                self._copy(self._layers[digest])
             return os.pread(self._spool.file.fileno(), min(PIECE_BYTES, size_bytes - offset), self._offsets[digest] + offset)
 
     def close(self) -> None:
         self._spool.file.close()
 
 
-def _lay_out(image_id: str, config: bytes, diff_ids: Sequence[str], contents: Mapping[str, ImageContent]) -> Layout:
-    """Return the layout of an archive in the format of `docker save`. `contents` has each layer once, by its diff ID."""
-    config_name = f"{image_id.removeprefix('sha256:')}.json"
-    manifest = [{"Config": config_name, "RepoTags": None, "Layers": list(map(_layer_name, diff_ids))}]
-    pending = _tar_file(config_name, config) + _tar_file("manifest.json", json.dumps(manifest).encode())
+def _lay_out(image: StoredImage, contents: Mapping[str, ImageContent]) -> Layout:
+    """Return the layout of an archive in the format of `docker save`. `contents` has each layer once, by its digest."""
+    config_name = f"{hashlib.sha256(image.config).hexdigest()}.json"
+    manifest = [{"Config": config_name, "RepoTags": None, "Layers": [_layer_name(layer.digest) for layer in image.layers]}]
+    pending = _tar_file(config_name, image.config) + _tar_file("manifest.json", json.dumps(manifest).encode())
     layers = []
-    for diff_id, content in contents.items():
+    for digest, content in contents.items():
         size_bytes = content.size_bytes - len(LAYER_PREFIX)
-        before = pending + _tar_header(_layer_name(diff_id), size_bytes)
+        before = pending + _tar_header(_layer_name(digest), size_bytes)
         layers.append(Layer(before=before, digest=content.digest, size_bytes=size_bytes))
         pending = _tar_padding(size_bytes)
     return Layout(layers=tuple(layers), after=pending + bytes(2 * tarfile.BLOCKSIZE))
 
 
-def _layer_name(diff_id: str) -> str:
-    return f"{diff_id.removeprefix('sha256:')}.tar"
+def _layer_name(digest: str) -> str:
+    return f"{digest.removeprefix('sha256:')}.tar"
 
 
 def _tar_file(name: str, data: bytes) -> bytes:

@@ -1,8 +1,7 @@
-"""Reads single layers from the files of Docker's classic image store. All functions block.
+"""Reads single layers from the files of Docker's image stores. All functions block.
 
-Its only way to export a layer is `docker save`, which copies all the others twice: 3 CPU seconds for 300 MB. The store keeps
-each layer as a directory, and a list of the tar headers between its files (the format of tar-split). Everything read here is
-checked against its digest, so a store that differs causes an error and never a wrong image.
+The engine's only way to export a layer is `docker save`, which copies all the others too, at several CPU seconds for 300 MB.
+Everything read here is checked against its digest, so a store that differs causes an error and never a wrong image.
 """
 
 from __future__ import annotations
@@ -12,13 +11,18 @@ import gzip
 import hashlib
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
+from stackd.images.model import ImageConfig, Manifest, parse_json
+
 _CHUNK_BYTES = 1024 * 1024
 _FILE = 1
+_SYSTEM_CONTAINERD = Path("/var/lib/containerd")
 
 
 class UnreadableStore(OSError):
@@ -38,20 +42,79 @@ class _TarEntry(msgspec.Struct):
 _decode_entry = msgspec.json.Decoder(_TarEntry).decode
 
 
-class OverlayStore:
-    """The images in Docker's `data_root`, if its driver is overlay2. Methods raise OSError otherwise, or without access."""
+class StoredLayer(NamedTuple):
+    """A layer's `digest`, and a function that yields its data. That may be used only after the iteration has ended."""
+
+    digest: str
+    read: Callable[[], Iterator[bytes]]
+
+
+class StoredImage(NamedTuple):
+    config: bytes
+    layers: list[StoredLayer]
+
+
+def find_image(data_root: Path, image_id: str) -> StoredImage:
+    """Find an image in the store of the engine with this `data_root`. Raises OSError for another store, or without access."""
+    for containerd_root in (data_root / "containerd/daemon", _SYSTEM_CONTAINERD):
+        store = _ContainerdStore(containerd_root)
+        if store.has(image_id):
+            return store.find(image_id)
+    return _OverlayStore(data_root).find(image_id)
+
+
+class _ContainerdStore:
+    """The containerd image store, which keeps each manifest and layer as a file named after its digest."""
+
+    def __init__(self, root: Path) -> None:
+        self._blobs = root / "io.containerd.content.v1.content/blobs/sha256"
+
+    def has(self, digest: str) -> bool:
+        return os.path.isfile(self._path(digest))
+
+    def find(self, image_id: str) -> StoredImage:
+        manifest = self._read_manifest(image_id)
+        variants = [entry for entry in manifest.manifests if entry.platform is None or entry.platform.os != "unknown"]
+        if len(variants) == 1:  # the others are attestations
+            manifest = self._read_manifest(variants[0].digest)
+        if manifest.config is None:
+            raise UnreadableStore(f"{image_id} is not one image")
+        if not all(self.has(layer.digest) for layer in manifest.layers):
+            raise UnreadableStore(f"a layer of {image_id} is only stored unpacked")
+        layers = [StoredLayer(layer.digest, partial(self._read, layer.digest)) for layer in manifest.layers]
+        return StoredImage(b"".join(self._read(manifest.config.digest)), layers)
+
+    def _read_manifest(self, digest: str) -> Manifest:
+        return parse_json(b"".join(self._read(digest)), Manifest, "the image manifest")
+
+    def _read(self, digest: str) -> Iterator[bytes]:
+        found = hashlib.sha256()
+        with open(self._path(digest), "rb", buffering=0) as file:
+            while chunk := file.read(_CHUNK_BYTES):
+                found.update(chunk)
+                yield chunk
+        _check_digest(found.hexdigest(), digest)
+
+    def _path(self, digest: str) -> Path:
+        return self._blobs / os.path.basename(digest.removeprefix("sha256:"))
+
+
+class _OverlayStore:
+    """The classic store with overlay2. A layer is a directory, and a list of the tar headers between its files (tar-split)."""
 
     def __init__(self, data_root: Path) -> None:
         self._records = data_root / "image/overlay2"
         self._contents = data_root / "overlay2"
 
-    def read_config(self, image_id: str) -> bytes:
+    def find(self, image_id: str) -> StoredImage:
         config = (self._records / "imagedb/content/sha256" / image_id.removeprefix("sha256:")).read_bytes()
         _check_digest(hashlib.sha256(config).hexdigest(), image_id)
-        return config
+        diff_ids = parse_json(config, ImageConfig, "the image's config").rootfs.diff_ids
+        chains = (diff_ids[: index + 1] for index in range(len(diff_ids)))
+        return StoredImage(config, [StoredLayer(chain[-1], partial(self._read_layer, chain)) for chain in chains])
 
-    def read_layer(self, diff_ids: Sequence[str]) -> Iterator[bytes]:
-        """Yield the tar archive of the last of these layers. It may be used only after the iteration has ended."""
+    def _read_layer(self, diff_ids: Sequence[str]) -> Iterator[bytes]:
+        """Yield the tar archive of the last of these layers."""
         record = self._records / "layerdb/sha256" / _chain_id(diff_ids).removeprefix("sha256:")
         directory = self._contents / (record / "cache-id").read_text() / "diff"
         digest = hashlib.sha256()

@@ -213,3 +213,25 @@ def test_a_rebuilt_cluster_builds_its_images(site, tmp_path):
     assert site.running_code() == {"node1": "one"}
     site.run("cluster", "export", tmp_path / "export")
     assert "builder: node1" in (tmp_path / "export/.stackd-cluster.yaml").read_text()
+
+
+def test_another_engine_loads_what_was_read_from_the_builders_store(tmp_path):
+    with ExitStack() as stack:
+        network = stack.enter_context(network_of_hosts(2))
+        engines = [
+            stack.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{host.number + 1}"))
+            for host in network.hosts
+        ]
+        engines[1].docker("load", data=busybox_image(form=docker_archive, name="base:1"))
+        cluster = stack.enter_context(cluster_of(2, engines=engines, network=network, started=False))
+        cluster[1].environment = build_client(tmp_path)
+        cluster.start()
+        cluster.form(1)
+        site = Site(tmp_path, cluster, engines[1])
+        site.add_source()
+        site.run("sync", "--wait")
+        site.commit("two")
+        site.run("sync", "--wait")
+
+        assert site.running_code() == {"node1": "two", "node2": "two"}
+        assert "docker save" not in site.builder.log.read_text()

@@ -1,4 +1,4 @@
-"""An image is exported from the files of Docker's classic store, or else with `docker save`."""
+"""An image is exported from the files of Docker's store, or else with `docker save`."""
 
 import base64
 import gzip
@@ -13,7 +13,7 @@ from stackd.agent.builds.export import LayerDigests, export_image
 from stackd.content.layout import open_joined, split_archive, stored_layout
 from stackd.content.store import ContentStore
 from stackd.images.archive import open_archive
-from tests.support.images.archives import digest_of, docker_archive, image_config, tar_of
+from tests.support.images.archives import Blobs, digest_of, docker_archive, image_config, tar_of
 
 BASE = tar_of({"lib/large": b"x" * 100_000, "lib/empty": b""})
 CODE = tar_of({"code": b"one"})
@@ -106,3 +106,16 @@ def test_a_store_whose_files_differ_from_their_digest_is_left_to_docker_save(eng
     (engine.home / "docker.tar").write_bytes(docker_archive(BASE))
 
     assert engine.layers_in(engine.export(image_id)) == [BASE]
+
+
+def test_the_containerd_store_gives_the_image_without_its_attestation(engine):
+    blobs = Blobs()
+    image = blobs.put_image([BASE, CODE], {})
+    attestation = blobs.put_image([b"provenance"], {}) | {"platform": {"os": "unknown", "architecture": "unknown"}}
+    index = blobs.put_index(image, attestation)
+    for digest, data in blobs.items():
+        engine._write(f"containerd/daemon/io.containerd.content.v1.content/blobs/sha256/{digest[7:]}", data)
+
+    layout = engine.export(index["digest"])
+
+    assert list(map(gzip.decompress, engine.layers_in(layout))) == [BASE, CODE]
