@@ -145,10 +145,10 @@ listed_operation("unlucky-migration")(partial(release_during_fault, role="migrat
 # Two stacks
 
 
-async def release_both(run, kind):
-    """Commit a good build of the partner together with a build of this kind."""
+async def release_both(run, kind, partner_kind="good"):
+    """Commit a build of the partner together with a build of this kind."""
     number = run.next_number()
-    await commit(run, run.release._replace(build=Build(number, kind), partner=Build(number)))
+    await commit(run, run.release._replace(build=Build(number, kind), partner=Build(number, partner_kind)))
 
 
 async def release_partner(run, kind):
@@ -158,6 +158,7 @@ async def release_partner(run, kind):
 for _kind in ("good", "crash"):
     listed_operation(f"both-{_kind}")(partial(release_both, kind=_kind))
     listed_operation(f"partner-{_kind}")(partial(release_partner, kind=_kind))
+listed_operation("only-partner-crash")(partial(release_both, kind="good", partner_kind="crash"))
 
 
 @listed_operation("partner-rollback", _has_history)

@@ -42,7 +42,8 @@ class Step(NamedTuple):
 class Push(NamedTuple):
     """When a commit was pushed, the stacks that it changed, and whether a service had been changed by hand or stopped.
 
-    `overlays` are the stacks of which it changed only another environment's files.
+    `overlays` are the stacks of which it changed only another environment's files. `late` are those that waited for a build, and so
+    were deployed after the others.
     """
 
     at: float
@@ -50,6 +51,11 @@ class Push(NamedTuple):
     met_drift: bool
     met_stop: bool
     overlays: tuple[str, ...] = ()
+    late: tuple[str, ...] = ()
+
+    def deployed_with(self, stack):
+        """Return the changed stacks that are deployed, and therefore reverted, together with this one."""
+        return tuple(other for other in self.stacks if (other in self.late) == (stack in self.late))
 
 
 class Run:
@@ -113,7 +119,7 @@ class Run:
         return self.applied.get(revision.commit) or self.commits.get(revision.commit)
 
     def group_of(self, stack):
-        """Return the stacks that were committed together with this one's last change, or with those still waiting then."""
+        """Return the stacks that were deployed together with this one's last change, or with those still waiting then."""
         started = {process.build for process in self.world.processes() if process.stack == stack}
         group = set()
         for commit, push in reversed(self.pushes.items()):
@@ -121,7 +127,7 @@ class Run:
                 continue
             if group and self.commits[commit].build_of(stack) in started:
                 break
-            group.update(push.stacks)
+            group.update(push.deployed_with(stack))
         return group
 
     def has_done(self, *names):
@@ -178,12 +184,19 @@ class Run:
         stacks = self.shape.stacks
         if self.commits:
             stacks = tuple(stack for stack in stacks if release.part(stack) != self.release.part(stack))
+        late = (STACK,) if self._needs_build(release.build) else ()
         self.commits[commit] = release
-        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped)
+        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped, late=late)
         for stack in stacks:
             self.rejected.pop(stack, None)
         if STACK in stacks:
             self.has_drift = False
+
+    def _needs_build(self, build):
+        """Return True if the source has no image of a build yet. After staging, the image comes with the commit."""
+        if not self.shape.is_built or self.shape.has_staging:
+            return False
+        return build.kind == "unbuildable" or all(release.build != build for release in self.commits.values())
 
     def log(self, *words):
         if self._trace:

@@ -414,7 +414,7 @@ SHAPES = {
         ),
         _small(
             "built",
-            "crash broken-build git-revert partner-good retry stack-rollback",
+            "crash both-crash only-partner-crash broken-build git-revert partner-good retry stack-rollback",
             is_built=True,
             has_migration=True,
             has_partner=True,
@@ -429,7 +429,7 @@ SHAPES = {
         _pair("pair-staged", "staging-only", has_staging=True),
         _small(
             "built-staged",
-            "crash broken-build partner-good partner-crash stack-rollback",
+            "crash both-crash broken-build partner-good partner-crash stack-rollback",
             is_built=True,
             has_staging=True,
             has_partner=True,

@@ -24,11 +24,12 @@ class Reverts(Check):
         self._steps += 1
 
     def committed(self, release):
-        stacks = self.run.pushes[self.run.newest_commit].stacks
+        push = self.run.pushes[self.run.newest_commit]
         if self.is_worker_stopped():
             release = release._replace(worker=None)
-        if self.shape.reverts and not all(self.seems_to_work(release.part(stack)) for stack in stacks):
-            self._reverted = stacks
+        failing = [stack for stack in push.stacks if not self.seems_to_work(release.part(stack))]
+        if self.shape.reverts and failing:
+            self._reverted = sorted({member for stack in failing for member in push.deployed_with(stack)})
 
     def rolling_back(self, release):
         self._is_rolling_back = release is None

@@ -78,8 +78,13 @@ class Verdicts(Check):
         newest = self.run.newest_commit
         present = {"`sync --commit`": await self._commit_results(), "the commit status": self.world.commit_statuses()}
         rows = (await self.run.dashboard()).get("revisions", ())
-        deployments = [row for row in reversed(await self.run.history()) if not (row.back_from or row.left)]
         shown = {row["id"]: row["result"] for row in rows}
+        deployments = []
+        for row in reversed(await self.run.history()):
+            if self._is_part(row):
+                self._check_part(row, {"history": row.result, "the dashboard": shown.get(row.id)})
+            elif not (row.back_from or row.left):
+                deployments.append(row)
         past = {
             "history": {row.commit: row.result for row in deployments},
             "the dashboard": {row.commit: shown[row.id] for row in deployments if row.id in shown},
@@ -94,6 +99,23 @@ class Verdicts(Check):
         for surface, results in present.items():
             if results.get(newest) == "converged":
                 self._check_in_effect(surface)
+
+    def _is_part(self, row):
+        """Return True for one of the two deployments of a push that changed a stack with a build, and one without."""
+        push = self.run.pushes.get(row.commit)
+        is_split = push is not None and push.late and set(push.stacks) - set(push.late)
+        return self.exempt(is_split and row.changed and not row.back_from, "is a deployment of its own, with its own result")
+
+    def _check_part(self, row, results):
+        since = self.run.pushes[row.commit].at
+        release = self.run.commits[row.commit]
+        for surface, result in results.items():
+            if result == "converged":
+                has_run = all(self._has_served(release, stack, since, "") for stack in row.changed)
+                self.require(has_run, f"false success in {surface}", release)
+            elif row.commit == self.run.newest_commit and not (self._may_wait() or self._is_rejected()):
+                works = all(self.witness.works_as(release, stack) for stack in row.changed)
+                self.require(result is None or not works, f"false failure in {surface}", result)
 
     def _carries_failure(self, deployed):
         """Return True if the newest deployment has brought another stack's bad commit, which had none of its own."""

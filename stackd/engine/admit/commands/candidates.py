@@ -5,7 +5,7 @@ Links are recorded with `promote: commit` too, so that they are known when the s
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 from msgspec.structs import replace
 
@@ -31,6 +31,7 @@ from stackd.engine.state.stack_promotion import (
     unlink_promoted,
     upstream_of,
 )
+from stackd.engine.state.view import View
 
 
 def track_candidates(draft: Draft, dirty: Dirty) -> None:
@@ -63,9 +64,23 @@ def _take_offer(draft: Draft, source: Source, offer: Revision) -> dict[str, Cand
         if manifest != row.manifest:
             rows[name] = replace(as_changed(row, offer), manifest=manifest, is_unread=True, healthy_since=Instant(0))
             changed.add(name)
-    link(rows, changed)
+    ahead = _deployed_ahead_of(draft, upstream_of(draft, source), changed)
+    link(rows, changed | {name for name in ahead if name in rows and rows[name].group})
     _store(draft, rows)
     return rows
+
+
+def _deployed_ahead_of(view: View, upstream: Source, stacks: Set[str]) -> set[str]:
+    """Return the stacks that were pushed together with `stacks`, and deployed while these waited for their builds."""
+    status = view.source_statuses.get(upstream.name)
+    if status is None:
+        return set()
+    commits = {wait.commit for wait in status.waits if wait.build and wait.stack.removesuffix(upstream.suffix) in stacks}
+    ahead = set()
+    for revision in view.revisions.values():
+        if revision.source == upstream.name and revision.label in commits and not (revision.back_from or revision.is_partial):
+            ahead.update(name.removesuffix(upstream.suffix) for name in revision.changed or ())
+    return ahead
 
 
 def _take_promotion(draft: Draft, source: Source, offer: Revision, own: Revision) -> None:
