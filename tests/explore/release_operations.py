@@ -62,6 +62,8 @@ async def retry(run):
     run.notify("requested_again")
     if not run.shape.has_staging:  # otherwise the job is staging's
         run.notify("retried", stacks)
+        if STACK in run.rejected and run.release.build.kind != "unbuildable":  # it has its image now, and goes with the others
+            run.pushes[run.newest_commit] = run.pushes[run.newest_commit]._replace(late=())
         for stack in stacks:
             run.rejected.pop(stack, None)
     await deploy(run, "--retry")

@@ -30,6 +30,8 @@ SCENARIOS = {
     "built crash broken-build retry": "after a retry that deploys nothing, status still shows the revert",
     "built both-crash": "a stack that went ahead of a build stays when the built one is reverted",
     "built only-partner-crash": "a build's release neither follows nor retries a stack that was reverted before it",
+    "built only-partner-crash broken-build git-revert": "taking back a broken build retries no other stack",
+    "built broken-build only-partner-crash git-revert": "a hold ends although another stack waits for its build",
     "built-staged both-crash": "half of a push isn't promoted because the other half waited for its build",
     "built-staged broken-build partner-good good stack-rollback": "production runs the images that staging has built",
     "pipeline wrong": "a failed smoke test reverts the release",

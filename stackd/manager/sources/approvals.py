@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from random import Random
 from typing import NamedTuple
 
+from stackd.engine.admit.commands.holds import without_held_stacks
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.outcome.revisions import latest_revision
@@ -58,10 +59,20 @@ def deployable_part(
     is_known = owned <= current.keys()  # manifests may be missing if they did not fit an entry
     # A commit that waits for an image or a promotion is tried often, which must not touch its other stacks each time.
     is_repeated = latest is not None and latest.label == label and not any(wait.image or wait.trial for wait in waits)
-    if not is_known or (waiting == changed and not is_repeated):
+    has_effect = waiting != changed or is_repeated or bool(_freed_stacks(view, whole) - waiting)
+    if not (is_known and has_effect):
         return None, verdict
     prune = tuple(name for name in wanted.prune if name not in waiting)
     return DeployablePart(_merge(view, wanted.stacks, current, waiting), prune, waits), verdict
+
+
+def _freed_stacks(view: View, commit: DeployCommit) -> set[str]:
+    """Return the held stacks whose holds a commit ends. It may change nothing in them, as after a `git revert`."""
+    source = view.sources.get(commit.source)
+    if source is None or not source.held_stacks:
+        return set()
+    held = {hold.stack for hold in source.held_stacks}.intersection(commit.stack_names)
+    return held.difference(without_held_stacks(view, commit).held)
 
 
 def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:

@@ -10,6 +10,8 @@ from tests.explore.shapes import SOURCE, STACK, STAGING
 EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 """The exit codes that docs/reference/commands.md promises."""
 
+IMAGES = "reference/images.md"
+
 
 class Results(Check):
     guarantee = 1
@@ -29,7 +31,16 @@ class Results(Check):
         history = await self.run.history("") if command.revision else ()
         for place, ours in enumerate(history):
             if ours.id == command.revision:
-                self._check_exit_code(command, ours, history[:place])
+                deciding = self._deciding_part(command, ours, history[:place])
+                self._check_exit_code(command, deciding, history[: history.index(deciding)])
+
+    def _deciding_part(self, command, ours, later):
+        """Return the deployment that decides a commit's result. That may be the one which has waited for a build."""
+        may_follow = command.commit and ours.left and ours.result in ("converged", "rolling")
+        if self.exempt(self.shape.is_built and may_follow, "The commit succeeds only if all its deployments do"):
+            rest = (row for row in reversed(later) if (row.source, row.commit) == (ours.source, ours.commit))
+            return next((row for row in rest if not row.back_from and row.result != "converged"), ours)
+        return ours
 
     def _check_exit_code(self, command, ours, later):
         is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in later)
@@ -39,6 +50,9 @@ class Results(Check):
         ):
             expected = EXIT_CODES["failed"]
         if self.exempt(ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "reference/releases.md"):
+            return
+        is_unbuildable = ours.left and command.commit and self.run.commits[command.commit].build.kind == "unbuildable"
+        if self.exempt(is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", IMAGES):
             return
         is_carried = ours.result == "superseded" and "--commit" in command.arguments and command.exit_code == 0
         if self.exempt(is_carried, "a descendant with all its changes has converged", "reference/commands.md"):
