@@ -27,7 +27,7 @@ from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
-from stackd.gitops.stack_builds import daemon_variable_problems, with_recipes
+from stackd.gitops.stack_builds import daemon_variable_problems, unused_key_warnings, with_recipes
 from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
@@ -307,9 +307,10 @@ def _with_recipes(parsed: _Parsed, tree: SourceTree, settings: SourceSettings) -
     if parsed.stack is None or not parsed.stack.source_builds:
         return parsed
     try:
-        return replace(parsed, stack=with_recipes(parsed.stack, tree, settings.environment.suffix))
+        stack = with_recipes(parsed.stack, tree, settings.environment.suffix)
     except SpecErrors as error:
         return replace(parsed, problems=(*parsed.problems, *error.problems))
+    return replace(parsed, stack=stack, problems=(*parsed.problems, *unused_key_warnings(stack)))
 
 
 def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:

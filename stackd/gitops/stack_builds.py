@@ -21,7 +21,7 @@ from stackd.gitops.git import FILES
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.build_recipe import DIGITS, BuildRecipe, unbuilt_name, unsupported_keys, with_built_image
+from stackd.spec.build_recipe import DIGITS, BuildRecipe, unbuilt_name, unsupported_keys, unused_keys, with_built_image
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 from stackd.spec.resolve.built_images import built_image_name
@@ -85,6 +85,16 @@ def daemon_variable_problems(stack: LoadedStack, without_variables: Mapping[str,
             message = f"cannot build {stack.spec.name}_{service}: its build section uses a variable of the daemon's environment"
             hint = "write the value in the stack file, or commit it in .env"
             yield _problem(stack, "build.variable.daemon", message, f"{service}.build", hint)
+
+
+def unused_key_warnings(stack: LoadedStack) -> Iterator[Problem]:
+    """Yield a warning for each key of a `build` section that has no effect on a source's build."""
+    for service, build in stack.builds.items():
+        for key in unused_keys(build):
+            message = f"the build of {stack.spec.name}_{service} doesn't use build.{key}"
+            hint = "remove the key; the build uses its Docker's own cache, and the cluster names the image"
+            position = stack.sources.position(f"services.{service}.build.{key}")
+            yield Problem("build.key.unused", message, position, hint, severity="warning")
 
 
 def _unsupported(stack: LoadedStack) -> Iterator[Problem]:

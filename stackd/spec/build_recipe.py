@@ -50,6 +50,14 @@ def unsupported_keys(build: BuildDocument) -> list[str]:
     return sorted(set(build.other_keys) - _WITHOUT_EFFECT)
 
 
+def unused_keys(build: BuildDocument) -> list[str]:
+    """Return the keys of a `build` section that a source's build leaves out, because the image is the same without them."""
+    keys = _WITHOUT_EFFECT.intersection(build.other_keys)
+    if build.cache_from:
+        keys |= {"cache_from"}
+    return sorted(keys)
+
+
 def built_name(stack: str, content: str) -> str:
     """Return the name of a stack's built image, from the hash of its content."""
     return f"{BUILT_IMAGES}{_name_part(stack)}:{content[:DIGITS]}"

@@ -60,6 +60,16 @@ def test_a_build_is_another_exactly_if_its_inputs_are(change, is_other_build):
     assert (images({}, reader) != images(change, reader)) == is_other_build
 
 
+def test_each_key_that_is_not_used_gets_a_warning_at_its_line():
+    found = read(web("tags: [a], cache_from: [b], target: small"))
+    assert [(warning.message, warning.position.line) for warning in found.warnings] == [
+        ("the build of shop_web doesn't use build.cache_from", 1),
+        ("the build of shop_web doesn't use build.tags", 1),
+    ]
+    assert not read(web("target: small")).warnings
+    assert not read(web("cache_from: [b]") | {".stackd.yaml": "{}"}).warnings
+
+
 def test_an_ignored_dockerfile_still_counts():
     ignoring = {"src/.dockerignore": "Dockerfile"}
     assert images(ignoring) != images(ignoring | {"src/Dockerfile": "FROM busybox"})
