@@ -107,6 +107,8 @@ class SourceSnapshot:
     accepts_losses: bool = False
     only: frozenset[str] | None = None
     is_hotfix: bool = False
+    is_before_builds: bool = False
+    """The hotfix is read as it was before its own builds, when its plan was reviewed."""
     takes_volumes: bool = False
     keeps_drift: bool = False
     gate_state: object = None

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from stackd.api.control.revisions import EvidenceView
 from stackd.api.rpc.method import Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
-from stackd.api.views import View
+from stackd.api.views import View, WaitView
 from stackd.engine.state.values import UserRole
 
 
@@ -42,6 +43,24 @@ class BuildOutput(Message, frozen=True, kw_only=True):
     next_line: int = 0
 
 
+class HotfixBuildsRequest(Message, frozen=True, kw_only=True):
+    """Request for the state of the builds that the hotfix from `commit` has asked for."""
+
+    source: str
+    commit: str
+
+
+class HotfixBuilds(Message, frozen=True, kw_only=True):
+    """The builds that a hotfix still `waits` for, and the `failures` of others."""
+
+    waits: tuple[WaitView, ...] = ()
+    failures: tuple[EvidenceView, ...] = ()
+
+
+HOTFIX_IS_BUILDING = "build.hotfix.underway"
+"""Code of the refusal of a hotfix whose images the source's builder has been asked for."""
+
+HOTFIX_BUILDS = Unary("Control.HotfixBuilds", HotfixBuildsRequest, HotfixBuilds)
 CHECK_BUILDERS = Unary("Control.CheckBuilders", CheckBuildersRequest, BuilderFindings, needs=UserRole.VIEWER)
 BUILD_OUTPUT = Unary(
     "Control.BuildOutput",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Sequence
 
+from stackd.api.control.builders import HOTFIX_BUILDS, HotfixBuildsRequest
 from stackd.api.control.commits import CommitResultView
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
@@ -11,9 +12,9 @@ from stackd.api.views import SourceView, WaitView
 from stackd.base.errors import Refused
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutFailed
-from stackd.cli.core.invocation import Daemon
+from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
-from stackd.cli.wait.poll import PollResult, poll_reports
+from stackd.cli.wait.poll import PollResult, poll_reports, wait_with_progress
 from stackd.cli.wait.waiter import Report
 
 
@@ -37,6 +38,24 @@ def build_reports(daemon: Daemon, sources: Sequence[str], timeout: Duration) -> 
         return PollResult(lines, done=not waits, notes=outputs.read(waits))
 
     yield from poll_reports(poll, timeout, "the build continues; run the command again to keep waiting")
+
+
+def wait_for_hotfix_builds(daemon: Daemon, invocation: Invocation, request: HotfixBuildsRequest, timeout: Duration) -> None:
+    """Show the output of a hotfix's builds until all have their images. Raises RolloutFailed or RolloutTimedOut."""
+    outputs = BuildOutputs(daemon)
+
+    def poll() -> PollResult:
+        builds = daemon.call(HOTFIX_BUILDS, request)
+        if builds.failures:
+            failure = builds.failures[0]
+            message = f"cannot deploy the hotfix: the build of {failure.task} has failed: {failure.message}"
+            error = RolloutFailed("build.failed", message, hint="push a fix to its branch, and run the command again")
+            error.evidence = builds.failures
+            raise error
+        lines = {wait.build: _describe(wait) for wait in builds.waits}
+        return PollResult(lines, done=not builds.waits, notes=outputs.read(builds.waits))
+
+    wait_with_progress(invocation, poll, timeout, "the build continues; run the command again to deploy the hotfix")
 
 
 def _describe(wait: WaitView) -> str:

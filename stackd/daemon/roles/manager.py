@@ -301,9 +301,11 @@ async def run_manager(
             return await find_local_copies(manager.writer.view, manager.role.session, images)
 
         tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies)
-        builds = BuildRunner(source_controller.last_snapshot, keys.cluster.open_blob)
-        controllers = (source_controller.controller, tags.controller, builds.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
+        builds = BuildRunner(
+            source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster.open_blob
+        )
+        controllers = (source_controller.controller, tags.controller, builds.controller)
         manager: Manager = Manager(
             deps,
             clock,

@@ -20,7 +20,13 @@ from stackd.engine.admit.commands.backups import (
     resume_backups,
     set_backup_target,
 )
-from stackd.engine.admit.commands.builds import record_build, record_build_failure, report_builds, request_builds
+from stackd.engine.admit.commands.builds import (
+    record_build,
+    record_build_failure,
+    report_builds,
+    request_builds,
+    request_hotfix_builds,
+)
 from stackd.engine.admit.commands.ca import create_authority, extend_roots, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.candidates import report_definitions, report_stack_problem
@@ -161,6 +167,7 @@ from stackd.engine.admit.inputs import (
     ReportUserCertificate,
     ReportVolumes,
     RequestBuilds,
+    RequestHotfixBuilds,
     RestartVolumeUsers,
     RestoreStacks,
     ResumeBackups,
@@ -427,6 +434,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return record_build_failure(draft, given)
         case RequestBuilds():
             return request_builds(draft, given)
+        case RequestHotfixBuilds():
+            return request_hotfix_builds(draft, given)
         case PutCertificates():
             return put_certificates(draft, given)
         case RecordSpelling():

@@ -35,6 +35,7 @@ class Build(Record, tag="build"):
     - `is_promoted`: its image is the one that ran in the source which this one follows.
     - `attempt`: the number of retries and rebuilds, so that a builder's late failure is not taken for theirs.
     - `images`: its image, after those that a rebuild has replaced.
+    - `hotfix`: the commit of an admin's hotfix that has asked for it. A day later, the request is forgotten.
     """
 
     needs_level: ClassVar[int] = BUILDS_LEVEL
@@ -54,10 +55,19 @@ class Build(Record, tag="build"):
     images: tuple[BuiltImage, ...] = ()
     error: str = ""
     last_lines: tuple[str, ...] = ()
+    hotfix: str = ""
 
     @property
     def key(self) -> str:
         return build_key(self.source, self.stack, self.inputs)
+
+    @property
+    def is_needed(self) -> bool:
+        return self.is_current or bool(self.hotfix)
+
+    @property
+    def is_wanted_by_hotfix(self) -> bool:
+        return bool(self.hotfix) and self.state is BuildState.WANTED
 
     @property
     def is_rebuild(self) -> bool:

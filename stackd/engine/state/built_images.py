@@ -34,13 +34,13 @@ def may_run(source: Source, image: BuiltImage, available: Container[str]) -> boo
 
 def expired_built_images(view: View, retained: Container[str]) -> list[str]:
     """Return the built images to remove: those that no stored release has, and the oldest of those that only old releases
-    have. The `retained` ones and those of the sources' newest commits always stay.
+    have. The `retained` ones and those of the sources' newest commits and hotfixes always stay.
     """
     images = view.cluster.images if view.cluster is not None else ()
     built = [image.name for image in images if is_built_name(image.name) and image.name not in retained]
     if not built:
         return []
-    current = {build.images[-1].name for build in view.builds.values() if build.is_current and build.images}
+    current = {build.images[-1].name for build in view.builds.values() if build.is_needed and build.images}
     spare = [name for name in built if name not in current]
     unneeded = {image.name for image in unneeded_images(view)}
     of_history = [name for name in spare if name not in unneeded]

@@ -29,5 +29,11 @@ def awaited_builds(view: View, source: Source) -> list[Build]:
 
 
 def wanted_builds(view: View, source: Source) -> list[Build]:
-    """Return the builds that a source's builder should run now, oldest first."""
-    return [build for build in awaited_builds(view, source) if build.state is BuildState.WANTED]
+    """Return the builds that a source's builder should run now, oldest first: those that a stack or a hotfix waits for.
+
+    Only an admin asks for a hotfix, and only for one that has passed the source's signature rule.
+    """
+    if source.suspension is not None:
+        return []
+    awaited = {build.key for build in awaited_builds(view, source) if build.state is BuildState.WANTED}
+    return [build for build in builds_of(view, source.name) if build.key in awaited or build.is_wanted_by_hotfix]

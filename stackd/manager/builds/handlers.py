@@ -10,12 +10,18 @@ from stackd.api.agent.messages import BUILD_STEP
 from stackd.api.control import builders as api
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
-from stackd.base.errors import StackdError
-from stackd.engine.state.values import Availability
+from stackd.api.views import WaitView, rfc3339
+from stackd.base.errors import Refused, StackdError
+from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.values import Availability, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.core.lookup import find_builder
 from stackd.manager.dispatcher.session import SessionLookup
+from stackd.manager.sources.commit_results import find_source
+from stackd.manager.views.builds import build_evidence
+from stackd.manager.views.revisions import evidence_view
 
 CHECK_SECONDS = 8.0
 
@@ -33,6 +39,38 @@ class BuilderHandlers:
         if build is None or log is None or build.stack != request.stack:
             return api.BuildOutput(run=request.run, next_line=request.first_line)
         return api.BuildOutput(lines=log.lines_from(request.run, request.first_line), run=log.run, next_line=log.next_line)
+
+    @handles(api.HOTFIX_BUILDS)
+    async def hotfix_builds(self, request: api.HotfixBuildsRequest, caller: Caller) -> api.HotfixBuilds:
+        """Say how far a hotfix's builds are. Raises StackdError if they will never end."""
+        view = self._view()
+        source = find_source(view, request.source)
+        if source.suspension is not None:
+            raise Refused(
+                "source.suspended", f'source "{source.name}" is suspended', hint=f"run `stackd source resume {source.name}`"
+            )
+        builds = [build for build in builds_of(view, source.name) if build.hotfix == request.commit]
+        if not builds:
+            message = f"cannot deploy the hotfix {request.commit[:12]}: another hotfix has replaced it"
+            raise Refused("build.unwanted", message, hint="run `stackd events` to see whose it is")
+        wanted = [build for build in builds if build.state is BuildState.WANTED]
+        failed = [build for build in builds if build.state is BuildState.FAILED]
+        return api.HotfixBuilds(
+            waits=tuple(map(self._wait_view, wanted)),
+            failures=tuple(evidence_view(view, build_evidence(build)) for build in failed),
+        )
+
+    def _wait_view(self, build: Build) -> WaitView:
+        return WaitView(
+            stack=build.stack,
+            reason=WaitReason.BUILD.value,
+            since=rfc3339(build.requested_at),
+            until=None,
+            message=build.subject,
+            build=build.key,
+            build_state=build.state.value,
+            progress=self._progress.describe(build.key),
+        )
 
     @handles(api.CHECK_BUILDERS)
     async def check(self, request: api.CheckBuildersRequest, caller: Caller) -> api.BuilderFindings:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -17,7 +17,7 @@ from stackd.engine.state.builds import Build
 from stackd.engine.state.model import Cluster, Node, Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.snapshot import OpenCommit, Preview, SourceSnapshot
 from stackd.manager.builds.builders import BuildJob, plan_builds
 from stackd.manager.builds.progress import BuildLog, BuildProgress
 from stackd.manager.core.controller import Controller
@@ -43,7 +43,8 @@ MAX_STARTS = 3
 
 
 class BuildRunner:
-    """Runs one build at a time on each builder. `last_snapshot` returns the commit that a source's poller has read.
+    """Runs one build at a time on each builder. `last_snapshot` returns the commit that a source's poller has read,
+    and `read_commit` reads that of a hotfix.
 
     Call `attach` before the controller runs.
     """
@@ -52,7 +53,13 @@ class BuildRunner:
     _contents: ContentReplicator
     _session_of: SessionLookup
 
-    def __init__(self, last_snapshot: Callable[[str], SourceSnapshot | None], open_blob: OpenBlob) -> None:
+    def __init__(
+        self,
+        last_snapshot: Callable[[str], SourceSnapshot | None],
+        read_commit: Callable[[Source, str], Awaitable[Preview]],
+        open_blob: OpenBlob,
+    ) -> None:
+        self._read_commit = read_commit
         self.progress = BuildProgress()
         self._last_snapshot = last_snapshot
         self._open_blob = open_blob
@@ -114,20 +121,39 @@ class BuildRunner:
         view = self._writer.view
         build = view.builds.get(job.build.key) or job.build  # its commit moves on while its inputs stay
         self._session_of(job.node)  # before the commit is read in vain
-        snapshot = self._last_snapshot(build.source)
-        if snapshot is None or snapshot.label != build.commit or snapshot.open_commit is None:
-            raise Unavailable("source.starting", f"the leader has not read commit {build.commit[:12]} yet")
+        open_commit = await self._find_commit(build)
         sealed_logins = view.cluster.logins if view.cluster is not None else ()
         remote = RemoteBuild(
             build=build,
             node=self._node_name(job),
             ask=partial(self._ask, job),
-            open_commit=snapshot.open_commit,
+            open_commit=open_commit,
             logins=tuple(unseal_login(login, self._open_blob) for login in sealed_logins),
             store=self._contents.store,
             log=output,
         )
         await record_image(self._writer, self._contents, build.key, await remote.run(), self._principal(job))
+
+    async def _find_commit(self, build: Build) -> OpenCommit:
+        """Return the opener of a commit that has a build's files. Raises Unavailable if the source's poll will bring it."""
+        source = self._writer.view.sources.get(build.source)
+        if source is not None and build.is_wanted_by_hotfix:
+            return await self._find_hotfix(source, build.hotfix)
+        snapshot = self._last_snapshot(build.source)
+        if snapshot is None or snapshot.label != build.commit or snapshot.open_commit is None:
+            raise Unavailable("source.starting", f"the leader has not read commit {build.commit[:12]} yet")
+        return snapshot.open_commit
+
+    async def _find_hotfix(self, source: Source, commit: str) -> OpenCommit:
+        """Read a hotfix, which checks its signature again. An error isn't retried, because its branch may be gone."""
+        failure = f"cannot read the hotfix {commit[:12]}"
+        try:
+            snapshot = (await self._read_commit(source, commit)).snapshot
+        except StackdError as error:
+            raise StackdError("build.failed", f"{failure}: {error.message}") from error
+        if snapshot.open_commit is None:
+            raise StackdError("build.failed", "; ".join((failure, *(problem.message for problem in snapshot.problems))))
+        return snapshot.open_commit
 
     async def _ask(self, job: BuildJob, step: BuildStep) -> BuildReport:
         return await self._session_of(job.node).queries.ask(BUILD_STEP, BuildRequest(build=job.id, step=step), STEP_SECONDS)

@@ -18,7 +18,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.host_policy import host_access_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.source_builds import builds_of, wanted_builds
 from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
@@ -54,7 +54,13 @@ class BuildHandlers:
                 self._check_host_access(build, caller)
         status = self._writer.view.source_statuses.get(source.name)
         newest = status.seen if status is not None else ""
-        return api.BuildOrders(items=tuple(_order(build, newest, is_rebuild=request.is_rebuild) for build in builds))
+        orders = [_order(build, newest, is_rebuild=request.is_rebuild) for build in builds if not build.is_wanted_by_hotfix]
+        if caller.role is UserRole.ADMIN:
+            hotfixes = [build for build in wanted_builds(self._writer.view, source) if build.is_wanted_by_hotfix]
+            if request.stacks:
+                hotfixes = [build for build in hotfixes if build.stack in request.stacks]
+            orders += (_order(build, build.hotfix, is_rebuild=False) for build in hotfixes)
+        return api.BuildOrders(items=tuple(orders))
 
     @handles(api.REBUILD_IMAGES)
     async def rebuild(self, request: api.BuildsRequest, caller: Caller) -> Empty:
@@ -151,14 +157,14 @@ def _as_errors() -> Iterator[None]:
         raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
 
 
-def _order(build: Build, newest: str, *, is_rebuild: bool) -> api.BuildOrder:
+def _order(build: Build, commit: str, *, is_rebuild: bool) -> api.BuildOrder:
     recipe = build.recipe
     return api.BuildOrder(
         build=build.key,
         attempt=build.attempt,
         stack=build.stack,
         services=build.subject,
-        commit=newest,
+        commit=commit,
         context=recipe.context,
         dockerfile=recipe.dockerfile,
         platform=recipe.platform,

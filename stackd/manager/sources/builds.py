@@ -96,12 +96,20 @@ def _promoted_image(
 def with_built_images(snapshot: SourceSnapshot, rows: Mapping[str, Build]) -> SourceSnapshot:
     """Return a commit whose services name the images of their builds among `rows`, as far as these exist."""
     builds = {(build.stack, build.inputs): build for build in rows.values() if build.is_current}
+    if snapshot.is_before_builds:
+        own = {key: build for key, build in builds.items() if _is_built_for(build, snapshot.label)}
+        builds |= {key: structs.replace(build, state=BuildState.WANTED) for key, build in own.items()}
     return replace(
         snapshot,
         stacks=tuple(_with_images(stack, builds) if stack.recipes else stack for stack in snapshot.stacks),
         builds=tuple(builds.values()),
         unbuilt={stack.spec.name: stack for stack in snapshot.stacks if stack.recipes},
     )
+
+
+def _is_built_for(build: Build, hotfix: str) -> bool:
+    """Return True if an admin or the builder has supplied the image that a hotfix asked for."""
+    return build.hotfix == hotfix and build.state is BuildState.BUILT and build.images[-1].is_trusted
 
 
 def _with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) -> LoadedStack:

@@ -2,29 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace as replace_fields
 from functools import partial
 
 from msgspec.structs import replace
 
+from stackd.api.control.builders import HOTFIX_IS_BUILDING
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.sources import DEPLOY_HOTFIX, HotfixRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
-from stackd.engine.admit.inputs import RecordAction
+from stackd.engine.admit.inputs import RecordAction, RequestHotfixBuilds
 from stackd.engine.admit.precondition import Precondition, Subject
+from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.model import Source
 from stackd.gitops.runner import DeployResult
+from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.manager.core.planned_writes import Write, write_as_planned
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
-from stackd.manager.sources.builds import build_waits
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.planner import SourcePlanner
 
 
 class HotfixHandlers:
-    """RPC handler that deploys hotfixes, with the rights of their source."""
+    """RPC handler that deploys hotfixes, with the rights of their source. A hotfix that lacks an image asks for its build,
+    and is refused until that has ended.
+    """
 
     def __init__(self, writer: Writer, planner: SourcePlanner, deployer: SourceDeployer) -> None:
         self._writer = writer
@@ -42,18 +49,25 @@ class HotfixHandlers:
         view, name = self._writer.view, request.source
         precondition = Precondition.of(view, Subject(source=name))
         planned = PlanSourceRequest(source=name, commit=request.commit, stacks=request.stacks, hotfix=request.ref)
-        snapshot = await self._deployer.with_images(name, (await self._planner.read(planned)).snapshot)
-        for wait in build_waits(snapshot):
-            message = f"cannot deploy the hotfix: it needs {wait.awaited}, and only a source's own commits are built"
-            raise Refused(
-                "source.waits", message, hint="push the fix to the source's branch, build it there, and name that ref"
-            )
+        read = (await self._planner.read(planned)).snapshot
+        snapshot = await self._deployer.with_images(name, read)
         if request.plan:
-            await self._planner.check_digest(planned, request.plan)
+            await self._check_digest(planned, request.plan, read)
         drafted = await self._deployer.draft(name, snapshot, (), view.now)
         if isinstance(drafted, DeployResult):
             accepted(drafted.reply)
             raise AssertionError("a draft without a command is a refusal")
+        if missing := tuple(build for build in snapshot.builds if build.state is not BuildState.BUILT):
+            await self._writer.execute(
+                RequestHotfixBuilds(
+                    source=name,
+                    commit=snapshot.label,
+                    stacks=tuple(snapshot.stack_names()),
+                    builds=tuple(map(_as_new, missing)),
+                    principal=caller.principal,
+                )
+            )
+            raise _unbuilt(view.sources.get(name), missing)
         for wait in () if request.at_once else image_waits(view, name, drafted.prepared, drafted.changed, view.now):
             hint = "push the image, or add --now if the nodes have it"
             raise Refused("source.waits", f"cannot deploy the hotfix: its registry doesn't have {wait.awaited}", hint=hint)
@@ -67,3 +81,28 @@ class HotfixHandlers:
             )
 
         return write
+
+    async def _check_digest(self, planned: PlanSourceRequest, digest: str, read: SourceSnapshot) -> None:
+        """Raise Refused unless `digest` is that of the hotfix's plan, as it is now or as it was before its builds."""
+        try:
+            await self._planner.check_digest(planned, digest, Preview(read))
+        except Refused as error:
+            if error.code != "plan.stale" or not any(stack.recipes for stack in read.stacks):
+                raise
+            await self._planner.check_digest(planned, digest, Preview(replace_fields(read, is_before_builds=True)))
+
+
+def _as_new(build: Build) -> Build:
+    return replace(build, state=BuildState.WANTED, images=(), error="", last_lines=())
+
+
+def _unbuilt(source: Source | None, builds: Sequence[Build]) -> Refused:
+    """Return the refusal of a hotfix whose builds have been requested."""
+    message = f"cannot deploy the hotfix yet: it needs the build of {', '.join(build.subject for build in builds)}"
+    if source is None or source.builder:
+        return Refused(HOTFIX_IS_BUILDING, message, hint="run the command again when the source's builder has finished")
+    hint = (
+        f"run `stackd sync {source.name} --build` in a checkout, or `stackd source update {source.name} --builder NODE`, "
+        "and then this command again"
+    )
+    return Refused("build.builder.none", f"{message}, and source {source.name} has no builder", hint=hint)

@@ -53,6 +53,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import outdated_warnings
 from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
 from stackd.manager.sources.approvals import deployed_manifests
+from stackd.manager.sources.builds import build_waits
 from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.plan_text import outline, with_positions
@@ -168,6 +169,9 @@ class SourcePlanner:
             decision, snapshot = await select_stacks(name, snapshot, self._deployer, approve_prune=False)
             if all(one.spec.name != stack for one in snapshot.stacks):
                 raise Refused("plan.refused", f"{ref} would not deploy {stack}; run `stackd plan --source {name} --ref {ref}`")
+            for wait in build_waits(snapshot):
+                if wait.stack == stack:
+                    raise Refused("plan.refused", f"{ref} needs {wait.awaited}, and a branch is built only once it is merged")
             drafted = await self._deployer.draft(name, snapshot, decision.prune, self._writer.view.now)
         if isinstance(drafted, DeployResult):
             assert isinstance(drafted.reply, Rejected)
@@ -203,11 +207,11 @@ class SourcePlanner:
 
         await write_as_planned(plan_again)
 
-    async def check_digest(self, request: PlanSourceRequest, digest: str) -> None:
+    async def check_digest(self, request: PlanSourceRequest, digest: str, preview: Preview | None = None) -> None:
         """Raise Refused("plan.stale") unless deploying a commit now would make the same changes as the reviewed plan with this
         `digest`.
         """
-        plan = await self.plan(request, values=False)
+        plan = await self.plan(request, values=False, preview=preview)
         if plan.digest != digest:
             message = f"deploying the commit would no longer make the changes in plan {digest}"
             raise Refused("plan.stale", message, hint=f"run `stackd plan --source {request.source}` to review its effect now")
@@ -301,7 +305,9 @@ class SourcePlanner:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
-        return replace(plan, deferred=tuple(deferred) if plan.changes and not snapshot.is_hotfix else ()), drafted.command
+        if snapshot.is_hotfix:
+            deferred = [f"{wait.stack} needs {wait.awaited}, which starts with the approval" for wait in build_waits(snapshot)]
+        return replace(plan, deferred=tuple(deferred) if plan.changes else ()), drafted.command
 
     def _sign(self, *effect: object) -> str:
         """Return a keyed hash of the changes in a deployment plan. It is keyed because viewers can see it, and the changes may

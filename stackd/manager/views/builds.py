@@ -34,14 +34,15 @@ def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding 
     builds = list(filter(None, (view.builds.get(wait.build) for wait in waits)))
     if failed := [build for build in builds if build.state is BuildState.FAILED]:
         message = f"the build of {failed[0].subject} has failed: {failed[0].error}"
-        return Finding(CommitState.FAILED, message, tuple(map(_evidence, failed)), failed_build=failed[0].subject)
+        return Finding(CommitState.FAILED, message, tuple(map(build_evidence, failed)), failed_build=failed[0].subject)
     message = "; ".join(f"{wait.stack} is waiting for {wait.awaited}" for wait in waits)
     if source.builder or all(build.state is BuildState.BUILT for build in builds):
         return Finding(CommitState.PENDING, message)
     return Finding(CommitState.BLOCKED, f"{message}; {build_hint(source)}")
 
 
-def _evidence(build: Build) -> FailureEvidence:
+def build_evidence(build: Build) -> FailureEvidence:
+    """Return the error and the last lines of a failed build."""
     service = f"{build.stack}_{build.services[0]}"
     return FailureEvidence(
         task=service, node=NodeId(""), at=build.requested_at, message=build.error, last_lines=build.last_lines

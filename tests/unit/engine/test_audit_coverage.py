@@ -87,6 +87,7 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     cluster.submit(inputs.ReportBuilds(source="main", builds=(build,)))
     yield inputs.RecordBuildFailure, {"build": build.key, "attempt": 0, "error": "exit code 1"}
     yield inputs.RequestBuilds, {"source": "main", "stacks": ("shop",)}
+    yield inputs.RequestHotfixBuilds, {"source": "main", "commit": "def", "stacks": ("shop",), "builds": (build,)}
     image = PushedImage(name=built_name("shop", "1"), content="c", size_bytes=1, pushed_at=START)
     yield inputs.RecordBuild, {"build": build.key, "image": image}
     yield inputs.SuspendSource, {"name": "main"}

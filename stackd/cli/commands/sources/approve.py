@@ -6,6 +6,7 @@ import contextlib
 
 import click
 
+from stackd.api.control.builders import HOTFIX_IS_BUILDING, HotfixBuildsRequest
 from stackd.api.control.commits import CommitResultRequest, CommitState
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
@@ -22,6 +23,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document, format_details
 from stackd.cli.render.plan import plan_text
+from stackd.cli.wait.builds import wait_for_hotfix_builds
 from stackd.cli.wait.commit import CommitWait
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import wait_for_sources
@@ -104,9 +106,8 @@ def approve(
         digest = _review(invocation, plan, waiting, digest, yes=yes)
         earlier = daemon.call(SERVICES, ListRequest()).items
         if ref:
-            daemon.call(
-                DEPLOY_HOTFIX, HotfixRequest(source=one.name, stacks=stacks, ref=ref, commit=waiting, plan=digest, at_once=now)
-            )
+            hotfix = HotfixRequest(source=one.name, stacks=stacks, ref=ref, commit=waiting, plan=digest, at_once=now)
+            _deploy_hotfix(daemon, invocation, hotfix, timeout)
         else:
             daemon.call(
                 APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
@@ -123,6 +124,19 @@ def approve(
                 wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _deploy_hotfix(daemon: Daemon, invocation: Invocation, request: HotfixRequest, timeout: Duration) -> None:
+    """Deploy a hotfix, after its builds if it needs any."""
+    try:
+        daemon.call(DEPLOY_HOTFIX, request)
+    except StackdError as error:
+        if error.code != HOTFIX_IS_BUILDING:
+            raise
+    else:
+        return
+    wait_for_hotfix_builds(daemon, invocation, HotfixBuildsRequest(source=request.source, commit=request.commit), timeout)
+    daemon.call(DEPLOY_HOTFIX, request)
 
 
 def _poll(daemon: Daemon, source: str) -> None:

@@ -7,9 +7,18 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from stackd.base.time import Instant
+from stackd.base.time import HOUR, Instant
 from stackd.engine.admit.commands.registries import store_images
-from stackd.engine.admit.inputs import Applied, RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds, SetImages
+from stackd.engine.admit.commands.sources import check_not_suspended
+from stackd.engine.admit.inputs import (
+    Applied,
+    RecordBuild,
+    RecordBuildFailure,
+    ReportBuilds,
+    RequestBuilds,
+    RequestHotfixBuilds,
+    SetImages,
+)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.builds import Build, BuildState, BuiltImage
 from stackd.engine.state.built_images import available_images, usable_images
@@ -26,6 +35,9 @@ EARLIER_BUILDS_KEPT = 60
 
 IMAGES_PER_BUILD = 4
 """Number of images that a build remembers, so that a promotion finds the one which ran before a rebuild."""
+
+HOTFIX_REQUEST_NS = 24 * HOUR
+"""Time for which a hotfix's build stays wanted, and its image is kept although no release has it."""
 
 LAST_LINES = 20
 LINE_LENGTH = 300
@@ -59,7 +71,7 @@ def _is_promoted_rebuild(view: View, asked: Build, before: Build | None) -> bool
 def builds_after(view: View, source: Source, needed: Iterable[Build]) -> dict[str, Build]:
     """Return a source's builds by key, once its newest commit has the `needed` ones. Others stay if they have an image."""
     available = available_images(view)
-    known = {build.key: build for build in builds_of(view, source.name)}
+    known = {build.key: _without_old_hotfix(build, view.now) for build in builds_of(view, source.name)}
     rows = {}
     for asked in needed:
         before = known.get(asked.key)
@@ -67,11 +79,21 @@ def builds_after(view: View, source: Source, needed: Iterable[Build]) -> dict[st
         rows[asked.key] = _as_asked(asked, before, images, view.now)
     earlier: dict[str, list[Build]] = defaultdict(list)
     for build in known.values():
-        if build.key not in rows and usable_images(source, build, available):
+        if build.key in rows:
+            continue
+        if build.hotfix:
+            rows[build.key] = replace(build, is_current=False)
+        elif usable_images(source, build, available):
             earlier[build.stack].append(replace(_settled(build), is_current=False))
     for builds in earlier.values():
         rows |= {build.key: build for build in builds[-EARLIER_BUILDS_KEPT:]}
     return rows
+
+
+def _without_old_hotfix(build: Build, now: Instant) -> Build:
+    if build.hotfix and now - build.requested_at > HOTFIX_REQUEST_NS:
+        return replace(build, hotfix="")
+    return build
 
 
 def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...], now: Instant) -> Build:
@@ -81,6 +103,8 @@ def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...]
     build = replace(
         before, services=asked.services, needs_approval=asked.needs_approval, is_promoted=asked.is_promoted, images=images
     )
+    if not before.is_wanted_by_hotfix:
+        build = replace(build, recipe=asked.recipe)  # the same files may have moved to another directory
     if not before.is_current:
         build = replace(build, is_current=True, requested_at=now)
     if asked.is_promoted:
@@ -89,7 +113,7 @@ def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...]
     if images and (before.state is BuildState.BUILT or has_given_up):
         return _settled(build)  # a failed rebuild doesn't hold up the next commit
     if before.state is BuildState.BUILT:
-        build = replace(build, state=BuildState.WANTED, attempt=before.attempt + 1, requested_at=now)
+        build = replace(build, state=BuildState.WANTED, attempt=before.attempt + 1, requested_at=now, hotfix="")
     return replace(build, commit=asked.commit)
 
 
@@ -114,9 +138,10 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
     is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
     draft.put(_with_image(build, BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted)))
     is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
-    if is_new and not is_from_approved_commit:
+    if is_new and build.is_current and not is_from_approved_commit:
         _withdraw_approval(draft, source, build)
-    message = f"image {name} built for commit {_newest_commit(draft, build)[:12]} of source {source.name}"
+    commit = build.hotfix if build.is_wanted_by_hotfix else _newest_commit(draft, build)
+    message = f"image {name} built for commit {commit[:12]} of source {source.name}"
     draft.event("build.recorded", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -159,13 +184,16 @@ def build_for_result(view: View, key: str, principal: Principal, role: UserRole)
     """Return the build that a result is for, and its source. Raises Refusal if the sender may not report it."""
     build = view.builds.get(key)
     source = view.sources.get(build.source) if build is not None else None
-    if build is None or source is None or not build.is_current:
+    if build is None or source is None or not build.is_needed:
         message = "cannot record the build: its source has moved to a commit that doesn't need it"
         raise Refusal("build.unwanted", message, "run the command again to build the new commit")
     limit = limit_of(view, principal)
     if limit is not None and not limit.covers(build.stack):
         raise Refusal("policy.limit", f"cannot record the build: {principal.name} is limited to the stacks {limit}")
     check_may_build(source, role)
+    if role is not UserRole.ADMIN and (build.is_wanted_by_hotfix or not build.is_current):
+        message = f"cannot build {build.subject}: it is for a hotfix, so only admins and the source's builder may"
+        raise Refusal("build.untrusted", message, f"ask an admin to run `stackd sync {source.name} --build`")
     check_not_promoted(source, build)
     return source, build
 
@@ -186,9 +214,7 @@ def check_not_promoted(source: Source, build: Build) -> None:
 
 def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
     """Ask for another attempt of the failed builds of some stacks or, for a rebuild, also of those that have an image."""
-    source = draft.sources.get(given.source)
-    if source is None:
-        raise Refusal("source.not_found", f'no source named "{given.source}"', "run `stackd source ls` to list the sources")
+    source = _source(draft, given.source)
     states = (BuildState.FAILED, BuildState.BUILT) if given.is_rebuild else (BuildState.FAILED,)
     current = (build for build in builds_of(draft, source.name) if build.is_current)
     chosen = [build for build in current if build.stack in given.stacks and build.state in states]
@@ -197,7 +223,34 @@ def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
         check_not_promoted(source, chosen[0])
     for build in own:
         wanted = replace(build, state=BuildState.WANTED, error="", last_lines=(), commit=_newest_commit(draft, build))
-        draft.put(replace(wanted, attempt=build.attempt + 1, requested_at=draft.now))
+        draft.put(replace(wanted, attempt=build.attempt + 1, requested_at=draft.now, hotfix=""))
         message = "rebuild requested" if wanted.is_rebuild else "the failed build is tried again"
         draft.event("build.requested", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=bool(own), version=draft.next_version)
+
+
+def request_hotfix_builds(draft: Draft, given: RequestHotfixBuilds) -> Applied:
+    """Make the missing builds of a hotfix wanted. One that is running continues, and one that has failed is tried again."""
+    source = _source(draft, given.source)
+    check_not_suspended(source)
+    keys = {asked.key for asked in given.builds}
+    for build in builds_of(draft, source.name):
+        if build.stack in given.stacks and build.hotfix not in ("", given.commit) and build.key not in keys:
+            draft.put(replace(build, hotfix=""))
+    available = available_images(draft)
+    for asked in given.builds:
+        build = draft.builds.get(asked.key) or replace(asked, is_current=False)
+        images = usable_images(source, build, available) if build.recipe.platform == asked.recipe.platform else ()
+        build = replace(build, hotfix=given.commit, recipe=asked.recipe, images=images, requested_at=draft.now)
+        if build.state is BuildState.FAILED or (build.state is BuildState.BUILT and not images):
+            build = replace(_settled(build), state=BuildState.WANTED, is_promoted=False, attempt=build.attempt + 1)
+        draft.put(build)
+        message = f"build requested for the hotfix {given.commit[:12]}"
+        draft.event("build.requested", build.subject, message, stack=build.stack, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def _source(view: View, name: str) -> Source:
+    if (source := view.sources.get(name)) is None:
+        raise Refusal("source.not_found", f'no source named "{name}"', "run `stackd source ls` to list the sources")
+    return source

@@ -16,6 +16,18 @@ class ReportBuilds(Record):
     builds: tuple[Build, ...]
 
 
+class RequestHotfixBuilds(Record):
+    """Command to build the images that an admin's hotfix of `stacks` from `commit` lacks. It replaces earlier such requests."""
+
+    needs_level: ClassVar[int] = BUILDS_LEVEL
+
+    source: str
+    commit: str
+    stacks: tuple[str, ...]
+    builds: tuple[Build, ...]
+    principal: Principal
+
+
 class RecordBuild(Record):
     """Command to store the `image` of the build with the key `build`. Only with `replaces` does it take another's place."""
 

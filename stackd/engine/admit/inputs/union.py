@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
 from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
-from stackd.engine.admit.inputs.builds import RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds
+from stackd.engine.admit.inputs.builds import RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds, RequestHotfixBuilds
 from stackd.engine.admit.inputs.canary import JudgeCanary
 from stackd.engine.admit.inputs.certificates import (
     CreateAuthority,
@@ -154,6 +154,7 @@ Input = (
     | RecordBuild
     | RecordBuildFailure
     | RequestBuilds
+    | RequestHotfixBuilds
     | RecordSpelling
     | PutUser
     | RemoveUser

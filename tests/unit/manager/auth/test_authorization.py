@@ -127,7 +127,7 @@ ADMIN = f"""{DEPLOYER}
     Control: AddEnvironmentKey BindKey StartStackDataRollback StartDataRollback CancelDataRollback
     Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress PlanUndoDrift UndoDrift
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
-    Control: DeployHotfix
+    Control: DeployHotfix HotfixBuilds
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup IssueRestrictedUser

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from stackd.api.control.builds import BUILD_ORDERS, FAIL_BUILD, PUSH_BUILD, BuildsRequest, FailBuildRequest, PushBuildRequest
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.service import STATUS
-from stackd.api.control.sources import HotfixRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.base.errors import StackdError
@@ -41,7 +40,6 @@ from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.images.retention import retained_images
 from stackd.manager.sources.build_handlers import BuildHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
-from stackd.manager.sources.hotfixes import HotfixHandlers
 from stackd.spec.build_recipe import built_name
 from tests.explore import virtual_cli
 from tests.explore.world import Command
@@ -88,8 +86,8 @@ class Project:
         source.commits = next((other.commits for other in self.sources.values()), source.commits)
         self.sources[name] = await source.add(**options)
         builds = BuildHandlers(self.manager.writer, self._record, lambda source: self._runners[source][1].snapshot)
-        handlers = {**self.manager.handlers, **handlers_of(CommitHandlers(self.manager.writer, source.planner), builds)}
-        self.calls = RpcRouter(handlers, access=Authorizer(lambda: self.view))
+        self.handlers = {**self.manager.handlers, **handlers_of(CommitHandlers(self.manager.writer, source.planner), builds)}
+        self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
         for user in (CI, DEPLOYER):
             await self.execute(PutUser(name=user.principal.name, role=user.role, limit=user.limit, principal=SYSTEM))
 
@@ -526,24 +524,6 @@ def test_a_promoted_rebuild_needs_its_own_approval():
         assert project.image() == image("1", "shop-staging")
         await project.approve()
         assert project.image() == image("patched", "shop-staging")
-
-    play(story)
-
-
-def test_a_hotfix_needs_code_that_one_of_the_sources_has_built():
-    async def story(manager):
-        project = await pipeline(manager, "promote: stack,")
-        source = project.sources["main"]
-        handlers = HotfixHandlers(manager.writer, source.planner, source.deployer())
-        commit = await source.branch("hotfix", {"shop/src/code": "2"})
-        request = HotfixRequest(source="main", stacks=("shop",), ref=commit, commit=commit)
-        assert await project.refusal(handlers.deploy_hotfix(request, ANN)) == "source.waits"
-        await project.push({"shop/src/code": "2", "README": "merged"})
-        await project.build("2", "staging")
-        assert project.image() == image("1", "shop-staging")
-        await handlers.deploy_hotfix(request, ANN)
-        await project.poll()
-        assert project.image() == image("2", "shop-staging")
 
     play(story)
 
