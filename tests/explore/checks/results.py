@@ -10,8 +10,6 @@ from tests.explore.shapes import SOURCE, STACK, STAGING
 EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 """The exit codes that docs/reference/commands.md promises."""
 
-IMAGES = "reference/images.md"
-
 
 class Results(Check):
     guarantee = 1
@@ -52,7 +50,9 @@ class Results(Check):
         if self.exempt(ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "reference/releases.md"):
             return
         is_unbuildable = ours.left and command.commit and self.run.commits[command.commit].build.kind == "unbuildable"
-        if self.exempt(is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", IMAGES):
+        if self.exempt(
+            is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", "reference/images.md"
+        ):
             return
         is_carried = ours.result == "superseded" and "--commit" in command.arguments and command.exit_code == 0
         if self.exempt(is_carried, "a descendant with all its changes has converged", "reference/commands.md"):
