@@ -5,6 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+REBUILD_HINT = (
+    "a rebuild pulls the base images; if no registry has one, update it in this Docker, and commit any change of the Dockerfile"
+)
+"""For a failed rebuild. Some versions of the containerd image store don't record that an image was built locally."""
+
 _CONTINUATION = re.compile(r"\\[ \t]*\r?\n")
 _VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::?-(?P<default>[^}]*))?\})")
 _OTHER_IMAGE = re.compile(r"(?:--|[,=])from=([^\s,]+)")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 
 from stackd.images.model import Image
 from stackd.spec.shorthand import image_with_tag
@@ -45,6 +45,15 @@ def has_repository_of(image: str, names: Iterable[str]) -> bool:
     """Return True if one of `names` is in the same registry and repository as `image`. Raises StackdError."""
     wanted = parse_reference(image)[:2]
     return any(parse_reference(name)[:2] == wanted for name in names if name)
+
+
+def is_pulled(tag: str, inspected: Mapping[str, Any]) -> bool:
+    """Return True if an image may be from its tag's registry. The containerd store gives every image a digest, and only its
+    recent versions record where an image is from.
+    """
+    if (identity := inspected.get("Identity")) is not None:
+        return has_repository_of(tag, (pull.get("Repository", "") for pull in identity.get("Pull") or ()))
+    return has_repository_of(tag, inspected.get("RepoDigests") or ())
 
 
 def kept_name(image_id: str) -> str:

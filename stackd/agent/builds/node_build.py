@@ -19,9 +19,10 @@ from stackd.agent.builds.guard import HostGuard
 from stackd.agent.builds.upkeep import prune_cache, trim_cache, use_folder
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
+from stackd.api.agent.messages import LocalImagesRequest
 from stackd.base.errors import StackdError
 from stackd.base.records import decoder
-from stackd.builds.base_images import base_images
+from stackd.builds.base_images import REBUILD_HINT, base_images
 from stackd.builds.client import check_client, client_environment
 from stackd.builds.docker import DockerBuild, build_options
 from stackd.builds.folder import BuildFolder, ContextFile
@@ -239,13 +240,20 @@ class NodeBuild:
         """Pull the base images that BuildKit can't, and return the options that follow for the build.
 
         The engine reads a registry's private CA at each pull, but its BuildKit in Docker 20.10 only when the engine starts.
+        And `--pull` fails for an image that exists only here, so a rebuild then pulls the others one by one.
         """
         order = self._order
         logins = {login.registry: login for login in order.logins}
         with_own_ca = {login.registry for login in order.logins if login.authority}
         images = base_images(folder.dockerfile.read_text(errors="replace"), dict(order.recipe.args))
+        local = await self._find_unpulled(images) if order.is_rebuild else []
         private = [image for image in images if registry_of(image) in with_own_ca]
-        for image in images if private and order.is_rebuild else private:
+        to_pull = private
+        if order.is_rebuild and (private or local):
+            to_pull = [image for image in images if image not in local]
+        for image in local:
+            self._add_line(f"{image} was built or loaded here, so it isn't pulled")
+        for image in to_pull:
             self._add_line(f"fetching {image}")
             login = logins.get(registry_of(image))
             pull = self._workshop.images.pull_base(image, order.recipe.platform, login, is_forced=order.is_rebuild)
@@ -257,7 +265,11 @@ class NodeBuild:
             pulling.result()
         if not order.is_rebuild:
             return []
-        return ["--no-cache"] if private else ["--no-cache", "--pull"]
+        return ["--no-cache"] if private or local else ["--no-cache", "--pull"]
+
+    async def _find_unpulled(self, images: Sequence[str]) -> list[str]:
+        found = await self._workshop.images.find_local(LocalImagesRequest(tags=tuple(images)))
+        return [image.tag for image in found.images if not image.is_pulled]
 
     async def _run_docker(
         self, folder: BuildFolder, options: Sequence[str], environment: dict[str, str], guard: HostGuard
@@ -293,7 +305,8 @@ class NodeBuild:
             return running.result()
         except StackdError as error:
             await _in_thread(check_client)  # which names a missing program
-            raise StackdError("build.failed", "docker build failed") from error
+            hint = REBUILD_HINT if "--pull" in options else None
+            raise StackdError("build.failed", "docker build failed", hint=hint) from error
 
     async def _supervise(self, running: asyncio.Future[T], guard: HostGuard) -> None:
         """Wait for Docker. Raises StackdError if it must be stopped."""

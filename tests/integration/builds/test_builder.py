@@ -132,6 +132,34 @@ def test_commits_are_built_on_a_worker_and_run_on_every_node(site, tmp_path):
     assert site.started_builds() == builds
 
 
+@pytest.mark.parametrize("site", [1], indirect=True)
+def test_a_hotfix_is_built_and_a_rebuild_uses_a_base_image_that_only_the_builder_has(site):
+    site.cluster.form(1)
+    site.commit("one", files={".stackd.yaml": "{build: true, promote: stack, environments: {staging: {}, production: {}}}"})
+    add = ("source", "add", "--git", site.repository.path, "--builder", site.builder.name)
+    site.run(*add, "staging", "--environment", "staging", "--suffix", "-staging")
+    site.run("sync", "staging", "--wait")
+    site.run(*add, "production", "--environment", "production", "--after", "staging")
+    site.cluster.eventually(lambda: site.running_code() == {"node1": "one"}, "the first commit is promoted", SECONDS)
+
+    def commit_hotfix(steps):
+        site.repository.git("checkout", "--quiet", "-B", "hotfix")
+        site.commit("fixed", steps)
+        site.repository.git("checkout", "--quiet", "-")
+
+    approve = ("approve", "production", "--stack", "shop", "--ref", "hotfix", "--yes")
+    commit_hotfix("RUN echo it broke with $((6 * 7)); false")
+    assert "it broke with 42" in site.run(*approve, code=5)
+    assert site.running_code() == {"node1": "one"}
+    commit_hotfix("RUN sleep 3; echo the step says $((6 * 7))")
+    assert "the step says 42" in site.run(*approve)
+    assert site.running_code() == {"node1": "fixed"}
+
+    builds = site.started_builds()
+    site.run("sync", "staging", "--rebuild", "--wait")
+    assert site.started_builds() == builds + 1
+
+
 def test_a_build_outlives_its_leader_restarts_with_its_node_and_yields_to_a_newer_commit(site):
     site.cluster.form(1)
     site.commit("one", "RUN sleep 90001; true")

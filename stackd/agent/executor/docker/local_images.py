@@ -18,11 +18,11 @@ from stackd.agent.executor.docker.engine.client import (
     image_id_of,
     inspect_image_or_none,
 )
-from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
+from stackd.agent.executor.docker.engine.container_config import TASK_LABEL
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.api.agent.messages import LocalImage, LocalImagesReport, LocalImagesRequest
-from stackd.images.reference import KEPT_REPOSITORY, has_repository_of
+from stackd.images.reference import KEPT_REPOSITORY, is_pulled
 
 T = TypeVar("T")
 
@@ -90,19 +90,8 @@ def _remove_tag(client: DockerApiClient, name: str) -> None:
 
 def _find(client: DockerApiClient, request: LocalImagesRequest) -> LocalImagesReport:
     inspected = {tag: inspect_image_or_none(client, tag) for tag in request.tags}
-    images = [
-        LocalImage(tag=tag, id=image["Id"], is_pulled=_is_pulled(tag, image)) for tag, image in inspected.items() if image
-    ]
+    images = [LocalImage(tag=tag, id=image["Id"], is_pulled=is_pulled(tag, image)) for tag, image in inspected.items() if image]
     containers = client.containers(filters={"label": [TASK_LABEL]}) if images and request.tasks else ()
     running = {container["Labels"][TASK_LABEL]: container["ImageID"] for container in containers}
     task_images = tuple((task, running[task]) for task in request.tasks if task in running)
     return LocalImagesReport(images=tuple(images), task_images=task_images)
-
-
-def _is_pulled(tag: str, inspected: Body) -> bool:
-    """Return True if an image may be from its tag's registry. The containerd store gives every image a digest, and only its
-    recent versions record where an image is from.
-    """
-    if (identity := inspected.get("Identity")) is not None:
-        return has_repository_of(tag, (pull.get("Repository", "") for pull in identity.get("Pull") or ()))
-    return has_repository_of(tag, inspected.get("RepoDigests") or ())

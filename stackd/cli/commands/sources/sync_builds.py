@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import tempfile
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -22,6 +23,7 @@ from stackd.api.control.builds import (
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
+from stackd.builds.base_images import REBUILD_HINT, base_images
 from stackd.builds.commit_files import list_context
 from stackd.builds.docker import DockerBuild, build_options, run_docker
 from stackd.builds.folder import BuildFolder
@@ -32,10 +34,13 @@ from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.gitops.remote import repository_of
+from stackd.images.reference import is_pulled
 from stackd.spec.document import BuildDocument
 
 LINES_KEPT = 20
 """Number of lines of a failed build's output that the cluster is told."""
+
+PULL_SECONDS = 3600
 
 _FAULTS_OF_THE_COMMIT = ("cli.build.failed", "build.context.", "spec.file.", "image.platform")
 
@@ -106,10 +111,42 @@ def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str])
         folder = BuildFolder(Path(scratch))
         with open_commit(top, order.commit) as (tree, blobs):
             folder.update(list_context(tree, order.context, order.dockerfile), blobs.read_all)
+        options = _options(order)
+        if order.is_rebuild:
+            options += _prepare_rebuild(environment, order, folder.dockerfile.read_text(errors="replace"))
         build = DockerBuild(
-            order.services, environment, context=str(folder.context), dockerfile=str(folder.dockerfile), options=_options(order)
+            order.services, environment, context=str(folder.context), dockerfile=str(folder.dockerfile), options=options
         )
-        return build.run(show)
+        try:
+            return build.run(show)
+        except StackdError as error:
+            if "--pull" in options:
+                error.hint = f"{error.hint}; {REBUILD_HINT}"
+            raise
+
+
+def _prepare_rebuild(environment: Mapping[str, str], order: BuildOrder, dockerfile: str) -> list[str]:
+    """Return the options of a rebuild. `--pull` fails for a base image that exists only here, so the others are then pulled."""
+    images = base_images(dockerfile, dict(order.args))
+    local = [image for image in images if _is_only_local(environment, image)]
+    if not local:
+        return ["--no-cache", "--pull"]
+    platform = [f"--platform={order.platform}"] if order.platform else []
+    for image in images:
+        if image in local:
+            _note(f"{image} was built or loaded here, so it isn't pulled")
+        else:
+            _note(f"Pulling {image}")
+            run_docker(environment, "pull", *platform, "--", image, seconds=PULL_SECONDS)
+    return ["--no-cache"]
+
+
+def _is_only_local(environment: Mapping[str, str], image: str) -> bool:
+    try:
+        (inspected,) = json.loads(run_docker(environment, "image", "inspect", "--", image))
+    except StackdError:
+        return False  # Docker doesn't have it
+    return not is_pulled(image, inspected)
 
 
 def _options(order: BuildOrder) -> list[str]:
@@ -120,10 +157,7 @@ def _options(order: BuildOrder) -> list[str]:
         network=order.network,
         target=order.target,
     )
-    options = list(build_options(section, order.platform))
-    if order.is_rebuild:
-        options += ["--no-cache", "--pull"]
-    return options
+    return list(build_options(section, order.platform))
 
 
 def _push(daemon: Daemon, environment: Mapping[str, str], order: BuildOrder, image_id: str) -> None:

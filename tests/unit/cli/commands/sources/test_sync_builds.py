@@ -21,7 +21,10 @@ DOCKER = """#!/bin/sh
 case $1 in
 version) [ -z "$STOPPED" ] ;;
 save) cat "$IMAGE" ;;
+image) case $4 in own:1) echo '[{"RepoDigests": []}]' ;; *) exit 1 ;; esac ;;
+pull) echo "$3" >> "$IMAGE.pulled" ;;
 build)
+  case "$*" in *--pull*) echo everything >> "$IMAGE.pulled" ;; esac
   for context; do :; done
   if [ -e "$context/broken" ]; then echo "no such package"; exit 1; fi
   tar -czf "$IMAGE" -C "$context" .
@@ -34,9 +37,11 @@ esac
 class Cluster:
     """Orders a build of each of the `stacks`, whose contexts have their names."""
 
-    def __init__(self, commit, *stacks):
+    def __init__(self, commit, *stacks, **fields):
         self._orders = [
-            BuildOrder(build=name, attempt=0, stack=name, services=name, commit=commit, context=name, dockerfile="Dockerfile")
+            BuildOrder(
+                build=name, attempt=0, stack=name, services=name, commit=commit, context=name, dockerfile="Dockerfile", **fields
+            )
             for name in stacks
         ]
         self._upload = b""
@@ -87,6 +92,15 @@ def test_a_commit_of_another_user_is_fetched(repository, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path / "clone")
     build(cluster, tmp_path)
     assert cluster.images == {"shop": {"./code": b"2"}}
+
+
+@pytest.mark.parametrize(("first", "pulled"), [("own:1", "alpine:3"), ("debian:12", "everything")])
+def test_a_rebuild_pulls_the_base_images_except_one_that_exists_only_here(repository, tmp_path, first, pulled):
+    commit = repository.commit({"Dockerfile": f"FROM {first}\nFROM alpine:3\n"})
+    cluster = Cluster(commit, "shop", is_rebuild=True)
+    build(cluster, tmp_path)
+    assert (tmp_path / "image.pulled").read_text().split() == [pulled]
+    assert list(cluster.images) == ["shop"]
 
 
 def test_a_fault_of_this_machine_is_not_recorded_as_the_commits(repository, tmp_path):
