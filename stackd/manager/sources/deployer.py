@@ -319,7 +319,8 @@ class SourceDeployer:
             ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
         )
         if self._may_change_nothing(changed, waiting):
-            command = replace(command, concerns=await concerned_stacks(view, source, snapshot, self._off_loop))
+            elsewhere = await concerned_stacks(view, source, snapshot, self._off_loop)
+            command = replace(command, concerns=tuple(sorted({*elsewhere, *(gates.stacks_awaiting_builds() - waiting)})))
         if cluster is not None:
             command, prepared = (
                 replace(command, cluster=cluster.changes),

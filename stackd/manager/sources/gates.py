@@ -66,6 +66,10 @@ class Gates:
         """Return the stacks that were already waiting with the definitions that this commit has."""
         return tuple(wait.stack for wait in self._earlier_waits if wait.definition == self._definition(wait))
 
+    def stacks_awaiting_builds(self) -> set[str]:
+        """Return the commit's stacks that were waiting for a build at the previous poll."""
+        return {wait.stack for wait in self._earlier_waits if wait.build}.intersection(self._snapshot.stack_names())
+
     def _definition(self, wait: Wait) -> str:
         """Return the digest of a waiting stack. While it waits for a build, the arrival of an image doesn't change it."""
         if wait.reason is WaitReason.BUILD:

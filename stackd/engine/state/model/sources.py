@@ -146,7 +146,7 @@ class Revision(Record, tag="revision"):
     groups: Annotated[tuple[tuple[str, ...], ...], since(GROUPS_LEVEL)] = ()
     """The `changed` stacks by group (`stack_groups`), or () if they all go together."""
     concerns: Annotated[tuple[str, ...], since(9)] = ()
-    """If it has changed no stack, those that its commit changes in other environments."""
+    """If it has changed no stack, those that its commit changes in other environments, or whose wait for a build it ends."""
     reverts_services: Annotated[bool, since(9)] = False
     """On failure, revert the services that have `on_failure: revert-unless-data`."""
 
