@@ -16,6 +16,7 @@ from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.holds import holds_of
 from stackd.engine.state.host_policy import host_access_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import builds_of, wanted_builds
@@ -129,6 +130,12 @@ class BuildHandlers:
         own = [build for build in builds if not build.is_promoted]
         if not own:
             check_not_promoted(source, builds[0])
+        held = {hold.stack for hold in holds_of(view, source)}
+        for build in own:
+            if build.stack in held:
+                message = f"cannot rebuild {build.stack}: it was rolled back, and a new image would bring that code back"
+                hint = "push a fix or a revert, or name the other stacks with `--wait --stack STACK`"
+                raise Refusal("build.held", message, hint)
         return own
 
     def _check_host_access(self, build: Build, caller: Caller) -> None:

@@ -309,6 +309,53 @@ def test_a_rollback_builds_nothing_and_holds_past_a_commit_with_the_same_image()
     play(story)
 
 
+@pytest.mark.parametrize("target", ["shop", ""])
+def test_a_rollback_works_while_a_build_is_awaited_and_the_newer_commit_still_arrives(target):
+    async def story(manager):
+        project = await Project(manager).start(builder="host1")
+        await project.push({"shop/src/code": "2"})
+        await project.run_builder("2")
+        await project.push({"shop/src/code": "3"})
+        await project.run(f"rollback {target} --yes", 0)
+        await project.poll()
+        assert project.image() == image("1")
+        await project.run_builder("3")
+        assert project.image() == image("3")
+
+    play(story)
+
+
+def test_a_rebuild_does_not_bring_back_code_that_was_rolled_back():
+    async def story(manager):
+        project = await Project(manager).start(builder="host1")
+        await project.push({"shop/src/code": "2"})
+        await project.run_builder("2")
+        await project.run("rollback shop --yes", 0)
+        assert "it was rolled back" in await project.run("sync main --rebuild", 3)
+        assert await project.refusal(project.build("2 again", is_rebuild=True)) == "build.held"
+        await project.push({"shop/src/code": "1", "README": "reverted"})
+        await project.build("patched", is_rebuild=True)
+        assert project.image() == image("patched")
+
+    play(story)
+
+
+def test_an_image_that_arrives_during_a_suspension_is_deployed_only_after_it():
+    async def story(manager):
+        project = await Project(manager).start(builder="host1")
+        await project.push({"shop/src/code": "2"})
+        (build,) = project.wanted()
+        await project.execute(SuspendSource(name="main", principal=SYSTEM))
+        await project._record(build.key, "2", BUILDER)
+        assert await project.refusal(project.poll()) == "source.suspended"
+        assert project.image() == image("1")
+        await project.execute(SuspendSource(name="main", principal=SYSTEM, resume=True))
+        await project.poll()
+        assert project.image() == image("2")
+
+    play(story)
+
+
 def test_old_images_go_but_not_those_of_the_next_rollbacks(monkeypatch):
     monkeypatch.setattr(built_images, "HISTORY_IMAGES_KEPT", 1)
 

@@ -9,7 +9,7 @@ import pytest
 from stackd.api.control.builds import PUSH_BUILD, PushBuildRequest
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.rpc.router import RpcRouter, handlers_of
-from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.admit.inputs import ReportClusterRestore, SuspendSource
 from stackd.engine.state.built_images import expired_built_images
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.auth.authorization import Authorizer
@@ -153,6 +153,19 @@ def test_the_request_of_an_abandoned_hotfix_is_forgotten(monkeypatch):
         await project.poll()
         await project.push({"README": "later"})
         assert not project.wanted()
+
+    with_hotfix(story)
+
+
+def test_a_restored_cluster_builds_a_hotfix_again_when_it_is_approved_again():
+    async def story(project, approve):
+        for content in ("fix", "fix again"):
+            command = await started(project, approve, 0)
+            await project.run_builder(content)
+            await command
+            assert project.image() == image(content)
+            await project.execute(ReportClusterRestore())
+            await project.poll()
 
     with_hotfix(story)
 
