@@ -76,7 +76,7 @@ def _deployed_ahead_of(view: View, upstream: Source, stacks: Set[str]) -> set[st
     if status is None:
         return set()
     commits = {wait.commit for wait in status.waits if wait.build and wait.stack.removesuffix(upstream.suffix) in stacks}
-    ahead = set()
+    ahead: set[str] = set()
     for revision in view.revisions.values():
         if revision.source == upstream.name and revision.label in commits and not (revision.back_from or revision.is_partial):
             ahead.update(name.removesuffix(upstream.suffix) for name in revision.changed or ())

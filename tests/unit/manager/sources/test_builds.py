@@ -309,8 +309,8 @@ def test_a_rollback_builds_nothing_and_holds_past_a_commit_with_the_same_image()
     play(story)
 
 
-@pytest.mark.parametrize("target", ["shop", ""])
-def test_a_rollback_works_while_a_build_is_awaited_and_the_newer_commit_still_arrives(target):
+@pytest.mark.parametrize(("target", "in_the_end"), [("shop", "3"), ("", "1")])
+def test_a_rollback_works_while_a_build_is_awaited_and_only_that_of_a_source_keeps_the_commit_out(target, in_the_end):
     async def story(manager):
         project = await Project(manager).start(builder="host1")
         await project.push({"shop/src/code": "2"})
@@ -320,7 +320,7 @@ def test_a_rollback_works_while_a_build_is_awaited_and_the_newer_commit_still_ar
         await project.poll()
         assert project.image() == image("1")
         await project.run_builder("3")
-        assert project.image() == image("3")
+        assert project.image() == image(in_the_end)
 
     play(story)
 
