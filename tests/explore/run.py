@@ -42,8 +42,8 @@ class Step(NamedTuple):
 class Push(NamedTuple):
     """When a commit was pushed, the stacks that it changed, and whether a service had been changed by hand or stopped.
 
-    `overlays` are the stacks of which it changed only another environment's files. `late` are those that waited for a build, and so
-    were deployed after the others.
+    `overlays` are the stacks of which it changed only another environment's files. `late` are those that waited for a build,
+    and so were deployed after the others.
     """
 
     at: float
