@@ -111,6 +111,7 @@ def test_a_failed_backup_keeps_the_old_release_and_a_skipped_one_cannot_be_rolle
     failed = user.play("cut-target good")
     assert (failed.exit_code, user.migrations()) == (5, [1])
     assert "stackd backup skip app" in failed.output
+    assert "service that it depends on" not in failed.output + user.stackd("status", None)
     assert [one.build.number for one in user.run.serving()] == [1]
     user.play("skip-backup")
     user.wait(20)

@@ -24,6 +24,7 @@ from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.holds import hold_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.outcomes import CauseKind
@@ -315,6 +316,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             return with_port_switch(view, service, f"{hint}; {again}")
         case ConditionKind.UNREACHABLE:
             return "open the path between the nodes as `stackd status` explains, or place the service on another node"
+        case ConditionKind.TURN if any(blocker.error for blocker in update_blockers(view, service)):
+            return "fix the reported error, or deploy a version that works"
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
