@@ -38,7 +38,7 @@ def site(tmp_path):
         with docker_registry.serving(site.home, host) as site.registry:
             host.call(lambda: [docker_registry.push_archive(site.home, site.registry, image) for image in images])
             file = shutil.copytree(EXAMPLE, site.repository.path / "stacks" / "documents") / "compose.yaml"
-            text = file.read_text().replace(" image: ", f" image: {site.registry}/")
+            text = file.read_text().replace("  build: .\n", "").replace(" image: ", f" image: {site.registry}/")
             text = text.replace("\n  db:\n", f"\n  db:\n    x-stackd: {{{BACKUP}, volumes: {{when_missing: restore}}}}\n")
             file.write_text(text.replace("volumes: {shared:", f"{BACKUP}\n      volumes: {{when_missing: restore, shared:"))
             yield site

@@ -165,6 +165,7 @@ def test_sources_say_what_a_commit_waits_for(browser):
     waits = (
         Wait(stack="wiki", reason=WaitReason.WINDOW, until=cluster.now + HOUR),
         Wait(stack="grafana", reason=WaitReason.IMAGE, image="grafana:12"),
+        Wait(stack="notes", reason=WaitReason.BUILD, build="tools/notes/1"),
     )
     deploy(cluster, "tools", TOOLS, {"grafana": [("web", a_spec("app:2"), settings(2, canary=CanarySettings()))]})
     cluster.submit(ReportSource(name="tools", seen=OLD, waits=waits))
@@ -175,6 +176,7 @@ def test_sources_say_what_a_commit_waits_for(browser):
             f"{NEW[:7]} must stay healthy in staging until ",
             "Waiting for a deployment window until ",
             "Waiting for the image grafana:12",
+            "Waiting for the build of",
             "Canary of grafana_web",
         ):
             assert line in gates
