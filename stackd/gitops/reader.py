@@ -83,7 +83,8 @@ class StackReader:
                 del parsed[file]
         for file in parsed if excluded else ():
             skipped.pop(file.path, None)  # a stack of another environment may begin with the same file
-        parsed = {file: _with_recipes(each, tree, settings) for file, each in parsed.items()}
+        building = [file for file, each in parsed.items() if each.stack is not None and each.stack.source_builds]
+        parsed |= {file: _with_recipes(parsed[file], tree, settings) for file in building}
         stacks = tuple(each.stack for each in parsed.values() if each.stack is not None)
         duplicates = _duplicate_names(stacks)
         problems = (
@@ -304,8 +305,7 @@ class _Parsed:
 
 def _with_recipes(parsed: _Parsed, tree: SourceTree, settings: SourceSettings) -> _Parsed:
     """Add a stack's builds. They aren't cached with it, because they depend on all files of their contexts."""
-    if parsed.stack is None or not parsed.stack.source_builds:
-        return parsed
+    assert parsed.stack is not None
     try:
         stack = with_recipes(parsed.stack, tree, settings.environment.suffix)
     except SpecErrors as error:

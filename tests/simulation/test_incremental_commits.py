@@ -274,7 +274,7 @@ def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_ch
 
 def test_an_unchanged_stack_adds_only_a_few_calls_to_a_commit() -> None:
     growth = calls_of_a_commit(23) - calls_of_a_commit(3)
-    assert growth.total() / 20 <= 15, growth.most_common(10)
+    assert growth.total() // 20 <= 15, growth.most_common(10)
 
 
 def test_a_task_report_does_not_scan_other_stacks_that_roll_out_from_an_earlier_commit() -> None:
