@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from stackd.api.control.revisions import RemainsView, RevisionView
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
+from stackd.api.views import ServiceView
 from stackd.base.errors import StackdError
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolledBack, RolloutError
@@ -56,8 +57,8 @@ def find_failure(daemon: Daemon, deployment: OwnRevision | None) -> FailedDeploy
 def revert_reports(
     daemon: Daemon, records: FailedDeployment, timeout: Duration, earlier: Sequence[Verdict] = ()
 ) -> Generator[Report, None, FailedDeployment]:
-    """Report the progress of a revert until it ends or the time is up, and return the latest records. The services that it
-    doesn't change keep their `earlier` verdicts.
+    """Report the progress of a revert until it ends, stalls or the time is up, and return the latest records. The services
+    that it doesn't change keep their `earlier` verdicts.
     """
     if records.revert is None or records.revert.result != "rolling":
         return records
@@ -65,12 +66,15 @@ def revert_reports(
     others = [verdict for verdict in earlier if verdict.name not in reverted]
     failed_id = records.failed.id
     deployment = OwnRevision(lambda revision: revision.id == failed_id)
-    for latest in polls(lambda: _try_to_find(daemon, deployment), timeout):
+    names = (*sorted(reverted), *(verdict.name for verdict in others))
+    for services in polls(lambda: _try_to_list(daemon, names), timeout):
+        latest = _try_to_find(daemon, deployment)
         if latest is None or latest.revert is None:
             break
         records = latest
-        yield _progress(daemon, reverted, others)
-        if latest.revert.result != "rolling":
+        yield _progress(services, reverted, others)
+        is_returning = any(_will_end(service) for service in services if service.name in reverted)
+        if latest.revert.result != "rolling" or not is_returning:
             break
     return records
 
@@ -91,7 +95,7 @@ def add_unfinished_revert(error: RolloutError, records: FailedDeployment) -> Non
     if records.revert is None:
         return
     if records.revert.result == "rolling":
-        error.message += "; the revert is still in progress"
+        error.message += "; the revert is not complete yet"
     elif records.revert.result == "failed":
         error.message += f"; the revert failed too: {records.revert.message}"
 
@@ -103,12 +107,20 @@ def add_remains(error: RolloutError, remains: Iterable[RemainsView]) -> None:
         error.hint = part.extend_hint(error.hint or "")
 
 
-def _progress(daemon: Daemon, reverted: frozenset[str], others: Sequence[Verdict]) -> Report:
-    names = (*sorted(reverted), *(verdict.name for verdict in others))
+def _try_to_list(daemon: Daemon, names: tuple[str, ...]) -> tuple[ServiceView, ...]:
     try:
-        services = daemon.call(SERVICES, ListRequest(names=names)).items
+        return daemon.call(SERVICES, ListRequest(names=names)).items
     except StackdError:
-        return Report({})
+        return ()
+
+
+def _will_end(service: ServiceView) -> bool:
+    """Return True if a service's change is under way, and gets a result without a user's action."""
+    outcome = service.outcome
+    return outcome is not None and outcome.state == "rolling" and outcome.has_deadline and not service.stopped
+
+
+def _progress(services: Sequence[ServiceView], reverted: frozenset[str], others: Sequence[Verdict]) -> Report:
     versions = {service.name: service.spec_version for service in services if service.name in reverted}
     expectation = RolloutExpectation(tuple(versions), submissions=versions, undone=reverted)
     return Report.of_services(services, (*verdicts(services, expectation), *others))

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from stackd.api.control.service import HISTORY, ApplyRequest, ApplyResponse, Revisions
+from stackd.api.control.revisions import RevisionChangeView
+from stackd.api.control.service import HISTORY, SERVICES, ApplyRequest, ApplyResponse, Revisions, Services
 from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.transport.contexts import Context, encode_token
-from stackd.api.views import ProblemView, ViolationView, WarningView
+from stackd.api.views import OutcomeView, ProblemView, ViolationView, WarningView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import DAY
 from stackd.engine.state.values import UserRole
@@ -322,17 +323,20 @@ def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: CliRunner, tmp_pa
 
 @pytest.mark.parametrize(
     ("ending", "said"),
-    [("converged", "no such image\n"), ("failed", "the revert failed too: crash"), ("rolling", "is still in progress")],
+    [("converged", "no such image\n"), ("failed", "the revert failed too: crash"), ("rolling", "is not complete yet")],
 )
 def test_apply_waits_until_the_revert_has_ended_and_says_if_it_has_not_worked(stackd, shop, ending, said):
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
+    change = RevisionChangeView(service="shop_web", action="update")
+    returning = a_service(spec_version=6, outcome=OutcomeView(state="rolling"))
+    stackd.control.handlers[SERVICES] = lambda _: Services(items=(returning,))
     results = itertools.chain(["rolling"] * 3, itertools.repeat(ending))
 
     def history(request):
         revert = a_revision(id="r3", back_from="bad", principal="system:stackd", result=next(results), message="crash")
-        return Revisions(items=(revert, failed))
+        return Revisions(items=(structs.replace(revert, changes=(change,)), failed))
 
     stackd.control.handlers[HISTORY] = history
     ended = stackd("apply", "-f", shop, "--on-failure", "revert", "--timeout", "1s" if ending == "rolling" else "1m")
