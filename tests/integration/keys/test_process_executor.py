@@ -64,6 +64,7 @@ def test_process_executor_applies_or_rejects_every_documented_stack_file_setting
                     continue
             if seen != expected:
                 wrong.append(f"{key.field}: {seen!r}, not {expected!r}")
+        await task.stop()  # the next group has the same address
 
     async def script(bench: ProcessHarness) -> None:
         for together in groups(table, "process").values():
