@@ -78,13 +78,18 @@ def make_calls(folder: Path, proxy: IngressReconciler, task: subprocess.Popen[st
     serve(servers=(), waits=True)
     channel = grpc.insecure_channel("127.0.0.1:80", (("grpc.default_authority", "a.test"), ("grpc.enable_http_proxy", 0)))
     method = channel.stream_stream("/shop/call")
-    calls = ([b"a", b"b"], [b"fail"], [b"a", b"fail"])
-    held = [method(iter(messages), timeout=TIMEOUT_SECONDS) for messages in calls]
+    # HAProxy 2.6 loses a lone status that overtakes the end of the request. A unary request ends with its message.
+    calls = (
+        lambda: method(iter([b"a", b"b"]), timeout=TIMEOUT_SECONDS),
+        lambda: channel.unary_stream("/shop/call")(b"fail", timeout=TIMEOUT_SECONDS),
+        lambda: method(iter([b"a", b"fail"]), timeout=TIMEOUT_SECONDS),
+    )
+    held = [call() for call in calls]
     while not held[0].done() and "\nwait,FRONTEND,,,3," not in HaproxyRuntime(folder)._send("show stat -1 1 -1"):
         time.sleep(0.02)
     serve()
     yield "held", [result_of(responses) for responses in held]
-    yield "direct", [result_of(method(iter(messages), timeout=TIMEOUT_SECONDS)) for messages in calls]
+    yield "direct", [result_of(call()) for call in calls]
 
     requests = SimpleQueue[bytes]()
     responses = method(iter(requests.get, b""), timeout=TIMEOUT_SECONDS)
