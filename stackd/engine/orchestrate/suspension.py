@@ -44,6 +44,8 @@ def suspend_for_databases(slots: SlotSet) -> None:
     """Suspend the replicas that are due to stop, if one of the service's databases is ready to stop."""
     draft = slots.draft
     service = draft.services.get(slots.service.id) or slots.service  # beside a canary, the slots have the earlier version
+    if not service.submitted.settings.stops_before:
+        return
     database = next((other for other in databases_of(draft, service) if is_ready_to_stop(draft, other)), None)
     if database is None:
         return
@@ -115,9 +117,12 @@ def review_ordered_stops(draft: Draft, dirty: Dirty) -> None:
     for task in reconciled:
         if task.ready_to_stop_at and task.id not in draft.ready_to_stop and not draft.full:
             draft.put(replace(task, ready_to_stop_at=Instant(0)))
+    waiting = (*reconciled, *draft.tasks_with_held_eviction())
+    if not waiting:
+        return
     if not any(draft.changed(kind) for kind in (Service, Task, TaskStatus, Rollout, ServiceOutcome)):
         return
-    for task in (*reconciled, *draft.tasks_with_held_eviction()):
+    for task in waiting:
         service = draft.services.get(task.service_id)
         if service is None or service.id not in dirty.services:
             continue

@@ -46,7 +46,8 @@ def schedule_crash_loop_check(slots: SlotSet) -> None:
         return
     for slot in slots:
         for task in slot.live:
-            slots.draft.wake(_loop_end(slots.draft, slot, task), stability_wakeup_key(slots.service.id))
+            if task.failures:
+                slots.draft.wake(_loop_end(slots.draft, slot, task), stability_wakeup_key(slots.service.id))
 
 
 def _loop_end(view: View, slot: Slot, task: Task) -> Instant:

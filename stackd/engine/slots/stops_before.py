@@ -129,6 +129,8 @@ def _placement_failures(view: View, database: Service) -> set[str]:
 
 def databases_holding_update(view: View, service: Service) -> list[Service]:
     """Return the databases for whose update a service's own update waits."""
+    if not service.submitted.settings.stops_before:
+        return []
     databases = [database for database in databases_of(view, service) if _holds_update(view, database, service)]
     if databases and is_update_due(view, service):
         return databases
