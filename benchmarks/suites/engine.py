@@ -14,6 +14,7 @@ tasks one at a time, in small and large clusters; and the same for small and lar
 
 from __future__ import annotations
 
+import gc
 import random
 import sys
 import time
@@ -248,6 +249,7 @@ def measure_unplaceable(replicas: int) -> None:
         service = ServiceManifest(name="web", spec=spec_digest(spec), settings=ServiceSettings(replicas=replicas))
         stack = StackManifest(name="bench", owner=Owner(), services=(service,), networks=(SMALL_NETWORK,))
         bench.decide([ApplyStacks(label="bench", stacks=(stack,), principal=PRINCIPAL)])
+        gc.collect()  # the deployment's garbage would otherwise be collected during one call or the other
         begin = time.process_time()
         status = status_view(bench.store.view, leader="", version="", looks={})
         seconds = time.process_time() - begin
