@@ -2,7 +2,7 @@
 
 The host is a network namespace without systemd or access to a registry, which makes these differences:
 
-- The test starts the daemon in place of `stackd service-unit install`. `tests/vm` covers the package.
+- The Debian package is unpacked into a folder, and the test starts its daemon in place of `stackd service-unit install`.
 - The images of Docker Hub are built from Debian's packages. The one of Python has the application's requirements already.
 - The host name is `documents.localhost`, so that no certificate authority is asked.
 - The repository, and so the stack, is named `shop`.
@@ -13,6 +13,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import sys
 import threading
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -24,7 +25,6 @@ from tests.support.hosts.build_client import build_client
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
-from tests.support.hosts.node import STACKD
 from tests.support.images import applications
 from tests.support.servers.gitea import REPOSITORY, gitea_server
 from tests.support.transcripts import Shell, Step, steps
@@ -70,7 +70,7 @@ class Owner:
             "[user]\nname = Ann\nemail = ann@example.org\n[credential]\nhelper = store\n"
             f"[http]\nsslCAInfo = {gitea.certificate}\n"
         )
-        path = f"{Path(STACKD[0]).parent}:{self.node.environment['PATH']}"
+        path = f"{Path(self.node.program[0]).parent}:{self.node.environment['PATH']}"
         self._shell = Shell(home, self.node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(self.node.data)})
         self.run("cd documents && git init -b main && git add . && git commit -m first")
         self.run(f"git remote add origin {self.remote} && git push -u origin main")
@@ -120,7 +120,19 @@ class Owner:
 
 
 @pytest.fixture
-def owner(tmp_path):
+def packaged_command(tmp_path):
+    """Build the Debian package, unpack it, and return the path of its `stackd`."""
+    build = [sys.executable, EXAMPLE.parents[2] / "packaging/deb/build.py", "--this-python", "--out", tmp_path]
+    subprocess.run(build, check=True)
+    root = tmp_path / "root"
+    subprocess.run(["dpkg-deb", "--extract", *tmp_path.glob("stackd_*.deb"), root], check=True)
+    command = root / "usr/bin/stackd"
+    command.write_text(command.read_text().replace("#!", f"#!{root}", 1))
+    return str(command)
+
+
+@pytest.fixture
+def owner(tmp_path, packaged_command):
     with ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(2))
         host = network.hosts[0]
@@ -131,6 +143,8 @@ def owner(tmp_path):
         engine.docker("load", data=applications.documents_base_image(EXAMPLE))
         gitea = stack.enter_context(gitea_server(host.enter))
         cluster = stack.enter_context(cluster_of(2, engines=[engine], network=network, started=False))
+        for node in cluster.nodes:
+            node.program = (packaged_command,)
         cluster[0].environment = build_client(tmp_path) | {"GIT_SSL_CAINFO": str(gitea.certificate)}
         cluster[0].start()
         yield Owner(tmp_path, cluster, gitea)
