@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import platform
+import re
 import socket
 import subprocess
 import sys
@@ -80,9 +82,8 @@ def add_bridge_with_ports(namespace: str) -> None:
 
 
 def test_check_of_the_host_reads_no_port_of_a_task(namespace: str) -> None:
-    with Netlink.inside(namespace) as netlink:
-        if not netlink.links_without_master():
-            pytest.skip("the kernel is older than 5.16")
+    if tuple(map(int, re.findall(r"\d+", platform.release())[:2])) < (5, 16):
+        pytest.skip("the kernel is older than 5.16")
     before = namespaces.inside(namespace, HostInterfaces.read)
     add_bridge_with_ports(namespace)
 
