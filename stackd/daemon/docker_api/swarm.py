@@ -52,7 +52,7 @@ from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.engine.admit.commands.cluster import with_address_pools
 from stackd.engine.admit.inputs import UpdateCluster
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.values import SYSTEM, Availability, Role
 from stackd.http.messages import HttpError
@@ -274,9 +274,10 @@ def _check_address_pools(request: ClusterRequest) -> None:
     """Raise HttpError(400) if a new cluster would refuse the address pools or the subnet size."""
     command = UpdateCluster(principal=SYSTEM, address_pools=request.address_pools, subnet_bits=request.subnet_bits)
     try:
-        with_address_pools(Cluster(id="", created_at=Instant(0)), command)
-    except Refusal as refusal:
-        raise http_error(Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None)) from None
+        with refusals_as_errors():
+            with_address_pools(Cluster(id="", created_at=Instant(0)), command)
+    except Refused as error:
+        raise http_error(error) from None
 
 
 def _listen(address: str) -> str:

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.view import View
@@ -15,6 +19,15 @@ class Refusal(Exception):
     def __init__(self, code: str, message: str, hint: str = "", violations: tuple[Violation, ...] = ()) -> None:
         super().__init__(message)
         self.reply = Rejected(code=code, message=message, hint=hint, violations=violations)
+
+
+@contextmanager
+def refusals_as_errors() -> Iterator[None]:
+    """Turn a Refusal in the block into a Refused error, for checks of admission that run before a command is submitted."""
+    try:
+        yield
+    except Refusal as refusal:
+        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
 
 
 def service_of(view: View, name: str, version: int | None = None) -> Service:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -13,7 +13,7 @@ import msgspec
 from stackd.api.control.docker_api import DockerRequest, DockerResponse
 from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.base.records import pairs
 from stackd.docker_api import ingress_network
@@ -55,7 +55,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.validation import check_service, check_stack_name
 from stackd.engine.admit.references import find_object
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
@@ -124,7 +124,7 @@ class DockerWrites:
         wanted = parse_service_spec(self._view, decode_json_object(request.body))
         _validate(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
-        with _as_bad_request():
+        with refusals_as_errors():  # checking first keeps the content of a bad request out of the Raft log
             check_stack_name(self._view, wanted.stack)
             check_service(self._view, name, wanted.spec, wanted.settings, None)
             spec = with_docker_socket(self._view, wanted.spec, wanted.settings, None)
@@ -234,7 +234,7 @@ class DockerWrites:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(body.labels)
         stack = labels.pop(NAMESPACE_LABEL, "")
-        with _as_bad_request():
+        with refusals_as_errors():
             check_stack_name(self._view, stack)
         file = FileRequest(name=body.name, data=body.data, labels=labels, template=body.templating.name, stack=stack)
         create = self._objects.create_config if kind is ExternalKind.CONFIG else self._objects.create_secret
@@ -324,7 +324,7 @@ def _merged(view: View, service: Service, sent: ParsedService) -> ParsedService:
     spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(current.settings, shown.settings, sent.settings)
     if dict(settings.labels).get(SOCKET_LABEL) != dict(current.settings.labels).get(SOCKET_LABEL):
         spec = msgspec.structs.replace(spec, docker_socket="")
-    with _as_bad_request():
+    with refusals_as_errors():
         spec = with_docker_socket(view, spec, settings, service)
     return replace(sent, spec=spec, settings=settings)
 
@@ -341,7 +341,7 @@ def _changes(view: View, service: Service, wanted: ParsedService, caller: Caller
             return [ScaleService(**common, replicas=settings.replicas, override=override)]
     elif settings == current.settings and spec == msgspec.structs.replace(stored, force=stored.force + 1):
         return [ForceUpdate(**common)]
-    with _as_bad_request():
+    with refusals_as_errors():
         check_service(view, service.name, spec, settings, service)
     digest = spec_digest(spec)
     staged = StageContent(specs=(SpecRow(digest=digest, spec=spec),))
@@ -363,17 +363,6 @@ def _for(request: DockerRequest, wording: Wording) -> AbstractContextManager[Non
     the error codes.
     """
     return worded(wording if request.node else {})
-
-
-@contextmanager
-def _as_bad_request() -> Iterator[None]:
-    """Turn a validation failure (`Refusal`) in the block into a Refused error for the Docker client. Validating before
-    submitting keeps the content of a bad request out of the Raft log.
-    """
-    try:
-        yield
-    except Refusal as refusal:
-        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
 
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Protocol
 
 from stackd.api.control import builds as api
@@ -14,7 +12,7 @@ from stackd.engine.admit.commands.builds import build_for_result, check_may_buil
 from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import Refusal, refusals_as_errors
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.host_policy import host_access_of
@@ -48,7 +46,7 @@ class BuildHandlers:
     async def orders(self, request: api.BuildsRequest, caller: Caller) -> api.BuildOrders:
         """List what to build. A caller whose image would be refused learns it here, before the build."""
         source = find_source(self._writer.view, request.source)
-        with _as_errors():
+        with refusals_as_errors():
             builds = self._selected(source, request, caller)
             for build in builds:
                 check_may_build(source, caller.role)
@@ -66,7 +64,7 @@ class BuildHandlers:
     @handles(api.REBUILD_IMAGES)
     async def rebuild(self, request: api.BuildsRequest, caller: Caller) -> Empty:
         source = find_source(self._writer.view, request.source)
-        with _as_errors():
+        with refusals_as_errors():
             stacks = tuple(sorted({build.stack for build in self._selected(source, request, caller)}))
         if not source.builder:
             message = f"cannot rebuild: source {source.name} has no builder"
@@ -80,7 +78,7 @@ class BuildHandlers:
 
     @handles(api.PUSH_BUILD)
     async def push(self, request: api.PushBuildRequest, caller: Caller) -> api.PushedBuild:
-        with _as_errors():
+        with refusals_as_errors():
             _, build = build_for_result(self._writer.view, request.build, caller.principal, caller.role)
             self._check_host_access(build, caller)
         image = await self._record_image(
@@ -91,7 +89,7 @@ class BuildHandlers:
     @handles(api.FAIL_BUILD)
     async def fail(self, request: api.FailBuildRequest, caller: Caller) -> Empty:
         """Record a user's failure, unless the source has a builder, which may yet succeed."""
-        with _as_errors():
+        with refusals_as_errors():
             source, _ = build_for_result(self._writer.view, request.build, caller.principal, caller.role)
         if not source.builder:
             failure = RecordBuildFailure(
@@ -154,14 +152,6 @@ class BuildHandlers:
                     f"cannot supply the image: {build.stack}_{service.name}", host_access_of(effective_task(service))
                 )
         rights.check()
-
-
-@contextmanager
-def _as_errors() -> Iterator[None]:
-    try:
-        yield
-    except Refusal as refusal:
-        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
 
 
 def _order(build: Build, commit: str, *, is_rebuild: bool) -> api.BuildOrder:

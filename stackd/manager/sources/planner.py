@@ -26,7 +26,7 @@ from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
@@ -234,10 +234,8 @@ class SourcePlanner:
     async def _read_stacks(self, source: Source, stacks: tuple[str, ...], hotfix: str) -> SourceSnapshot:
         """Read `stacks` from the ref `hotfix`, or else with the linked ones from the commit that awaits promotion."""
         view = self._writer.view
-        try:
+        with refusals_as_errors():
             offer = required_offer(view, source)
-        except Refusal as refusal:
-            raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint) from None
         named = {name.removesuffix(source.suffix) for name in stacks}
         selected = named if hotfix else with_linked(candidates_of(view, source.name), named)
         whole = (await self.previews.read(source, "", validate_ref(hotfix) or offer.label)).snapshot

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.engine.admit.inputs import (
     Applied,
@@ -50,7 +50,7 @@ from stackd.engine.admit.policy.rehearsal_copy import check_copy_untouched
 from stackd.engine.admit.policy.source_secrets import source_secret_refusal
 from stackd.engine.admit.policy.stack_limits import check_stack_limit
 from stackd.engine.admit.references import find_object, names_in
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import Refusal, refusals_as_errors
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HostAccess, host_access_of
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
@@ -145,10 +145,8 @@ def check_volume_change(view: View, principal: Principal, role: UserRole, volume
     """
     rights = HostAccessChecker(view, principal, role)
     _Effects(view, rights).volumes(verb, {volume})
-    try:
+    with refusals_as_errors():
         rights.check()
-    except Refusal as refusal:
-        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint) from refusal
 
 
 def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision) -> None:
