@@ -32,7 +32,16 @@ APPROVAL = Awaited("approval", "approve {}", "deploy it")
 LOSS_APPROVAL = Awaited("approval", "sync {} --approve-prune", "approve it")
 WINDOW = Awaited("its deployment window", "approve {} --now", "deploy immediately")
 NEW_COMMIT = Awaited("a new commit", "source resume {}", "try the rolled back commit again")
+CORRECTION = Awaited("a new commit", "sync {} --retry", "try the failed commit again")
 RESUMPTION = Awaited("its suspended source", "source resume {}", "resume it")
 
 AFTER_STACK_ROLLBACK = "waiting for a change after its rollback"
 AFTER_FAULT = "waiting for a new deployment after an internal error"
+
+
+def awaited_after_rollback(*, is_automatic: bool) -> Awaited:
+    """Return what a rolled back source waits for.
+
+    A person may have gone back over several commits. `--retry` covers the stacks of only one, and `source resume` all.
+    """
+    return CORRECTION if is_automatic else NEW_COMMIT

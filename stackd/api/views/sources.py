@@ -26,6 +26,10 @@ class HoldView(View, frozen=True, kw_only=True):
     principal: str
     at: str | None
 
+    @property
+    def is_automatic(self) -> bool:
+        return self.principal.startswith("system:")
+
 
 class WaitView(View, frozen=True, kw_only=True):
     """A stack ("" for all stacks) whose latest version in git is waiting to be deployed. `reason` is approval | window | image.

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from stackd.api.views import SourceView
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW, awaited_after_rollback
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant
 
@@ -92,7 +92,8 @@ def format_source(one: SourceView, now: Instant) -> str:
 def _waits(one: SourceView, now: Instant) -> Iterator[str]:
     """Yield a line for each commit, stack or removal that is waiting, with the reason and since when, if known."""
     if one.hold is not None:
-        yield f"for {NEW_COMMIT.reason} ({NEW_COMMIT.hint(one.name)})"
+        awaited = awaited_after_rollback(is_automatic=one.hold.is_automatic)
+        yield f"for {awaited.reason} ({awaited.hint(one.name)})"
     for stack in one.held_stacks:
         yield f"{stack} for a change after its rollback (see `stackd history {stack}`)"
     if one.held_prune:
@@ -122,7 +123,7 @@ def _rollback(one: SourceView, now: Instant) -> str:
     if one.hold is None:
         return ""
     commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
-    if one.hold.principal.startswith("system:"):
+    if one.hold.is_automatic:
         return f"from {commit} {when}, because the deployment failed"
     return f"from {commit} {when} by {describe_principal(one.hold.principal)}"
 

@@ -20,9 +20,9 @@ from stackd.api.control.plans import Checkout, PlanSourceRequest
 from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, WarningView, rfc3339
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
-from stackd.base.waiting import APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
+from stackd.base.waiting import APPROVAL, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.holds import without_held_stacks
-from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
+from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, awaited_by_deferred, deferral_code
 from stackd.engine.admit.commands.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
@@ -380,7 +380,8 @@ def _deferrals(source: Source, snapshot: SourceSnapshot, deployment: Deployment)
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)
     if code := deferral_code(source, snapshot.label, deployment.command.content):
-        yield NEW_COMMIT.describe("the source", source.name) if code == HELD else APPROVAL.describe("the commit", source.name)
+        subject = "the source" if code == HELD else "the commit"
+        yield awaited_by_deferred(source, code).describe(subject, source.name)
     for wait in deployment.waits:
         if wait.reason is WaitReason.BUILD:
             yield f"{wait.stack} is waiting for {wait.awaited}; once the commit is in the source, {build_hint(source)}"

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.base.time import SECOND, Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, RESUMPTION, WINDOW, awaited_after_rollback
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.deferred_changes import stacks_of_source, undeployed_stacks
 from stackd.engine.state.model import Revision, Source
@@ -255,7 +255,8 @@ class _Commit:
         source = self._source
         is_approved = source.approval is not None and source.approval.commit == polled.seen
         if source.hold is not None and source.hold.commit == polled.seen:
-            return Finding(CommitState.BLOCKED, NEW_COMMIT.describe("the source", source.name))
+            awaited = awaited_after_rollback(is_automatic=source.hold.is_automatic)
+            return Finding(CommitState.BLOCKED, awaited.describe("the source", source.name))
         own = [one for one in polled.waits if self._concerns(one.stack) or not one.definition]
         if trials := [one for one in own if one.trial not in (None, TrialState.HOTFIX, TrialState.LINKED)]:
             return self._on_trial(trials)

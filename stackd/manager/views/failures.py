@@ -21,7 +21,6 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.release_history import current_release, releases_of
 from stackd.engine.state.releases import Release, StackHold
-from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release, rollback_cause
 from stackd.manager.views.ports import UNSERVED_PORT
@@ -74,7 +73,7 @@ class _Origins:
                     self._of_held_commits.setdefault((source, hold.commit), release)
         for hold in holds:
             failed = self._of_held_commits.get((source, hold.commit))
-            if failed is not None and hold.principal == SYSTEM:
+            if failed is not None and hold.is_automatic:
                 self._of_held_stacks.setdefault(hold.stack, failed)
 
     def find(self, problem: ProblemView) -> Release | None:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views.sources import SourceView
-from stackd.base.waiting import NEW_COMMIT
+from stackd.base.waiting import CORRECTION, NEW_COMMIT
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.ownership import source_of
@@ -161,15 +161,12 @@ def retry_command(source: str, hold: StackHold) -> str:
 
 
 def steps_after_rollback(source: SourceView, commit: str, *, has_failed: bool) -> str:
-    """Return the ways to go on after `commit` of a source was rolled back.
-
-    A person may have gone back over several commits. `--retry` covers the stacks of only one, and `source resume` all.
-    """
+    """Return the ways to go on after `commit` of a source was rolled back."""
     fix = f"push a fix or run `git revert {commit}`"
     if source.kind == SourceKind.DIRECTORY:
         fix = "correct the files"
     if has_failed:
-        return f"{fix}; or, if the cause is gone, run `stackd sync {source.name} --retry`"
+        return f"{fix}; or, if the cause is gone, run `stackd {CORRECTION.command.format(source.name)}`"
     return f"{fix}; or {NEW_COMMIT.hint(source.name)}"
 
 

@@ -32,7 +32,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.task_waits import EXCUSED
-from stackd.engine.state.values import SYSTEM, RevisionState, TrialState, WaitReason
+from stackd.engine.state.values import RevisionState, TrialState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
@@ -488,7 +488,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
     if source.hold is not None:
         what = f"source {source.name} was rolled back to {source.label[:COMMIT_DIGITS]}, and is {NEW_COMMIT.state}"
-        commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.principal == str(SYSTEM)
+        commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.is_automatic
         went = (
             f"commit {commit} has failed"
             if has_failed

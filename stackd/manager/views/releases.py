@@ -16,7 +16,6 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.release_history import release_images, releases_of
 from stackd.engine.state.releases import Release, StackHold
 from stackd.engine.state.stack_data import stack_data
-from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import rollback_cause
 from stackd.manager.views.hints import retry_command
@@ -100,15 +99,15 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
     rejected = next((one for one in history if one.number == hold.release), None)
     shown = release_view(view, history, rejected) if rejected is not None else None
     why = f"{describe_principal(str(hold.principal))} rolled back from {commit}"
-    if hold.principal == SYSTEM:
+    if hold.is_automatic:
         why = f"commit {commit} has failed" + (f": {rejected.cause.message}" if rejected and rejected.cause else "")
     then = f"change the stack in source {source.name}; to try again as it is, run `{retry_command(source.name, hold)}`"
     if rejected is not None and shown is not None and shown.snapshots and not rejected.is_undone:
         then += f"; to undo its changes to the data too, run `stackd rollback {hold.stack} --with-data`"
     return ProblemView(
         kind="stack-held",
-        expected=hold.principal != SYSTEM,
-        level=ACT if hold.principal == SYSTEM else KNOW,
+        expected=not hold.is_automatic,
+        level=ACT if hold.is_automatic else KNOW,
         subject=hold.stack,
         stack=hold.stack,
         source=source.name,

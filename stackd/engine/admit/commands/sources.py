@@ -8,7 +8,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, Awaited, awaited_after_rollback
 from stackd.engine.admit.commands.candidates import forget_candidates
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.promotion import (
@@ -283,6 +283,13 @@ def deferral_code(source: Source | None, commit: str, content: str = "") -> str:
     return UNAPPROVED if source.needs_approval and not (is_approved or is_known) else ""
 
 
+def awaited_by_deferred(source: Source | None, code: str) -> Awaited:
+    """Return what a commit with this `deferral_code` waits for."""
+    if code == HELD and source is not None and source.hold is not None:
+        return awaited_after_rollback(is_automatic=source.hold.is_automatic)
+    return APPROVAL
+
+
 def record_approval(draft: Draft, given: DeployCommit) -> None:
     """Remember what a source has just deployed, so that a commit which says the same needs no approval, or a hotfix stays."""
     source = draft.sources.get(given.source)
@@ -308,7 +315,7 @@ def check_source_may_deploy(view: View, given: DeployCommit) -> None:
     if given.hotfix_by:
         return
     if code := deferral_code(source, given.label, given.content):
-        awaited = NEW_COMMIT if code == HELD else APPROVAL
+        awaited = awaited_by_deferred(source, code)
         raise Refusal(code, f"cannot deploy {given.label}: its source is {awaited.state}", awaited.hint(given.source))
     if (
         source is not None

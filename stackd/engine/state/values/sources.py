@@ -9,7 +9,7 @@ from stackd.base.levels import members_since, since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
-from stackd.engine.state.values.principals import Principal
+from stackd.engine.state.values.principals import SYSTEM, Principal
 
 BUILDS_LEVEL = 9
 """Minimum feature level at which a source's commits wait for their builds."""
@@ -45,6 +45,10 @@ class Hold(Record):
     commit: str
     at: Instant
     principal: Principal
+
+    @property
+    def is_automatic(self) -> bool:
+        return self.principal == SYSTEM
 
 
 class Approval(Record):
