@@ -17,8 +17,11 @@ from stackd.engine.state.model import Service, Source
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.release_history import current_release, definition_of
 from stackd.engine.state.releases import RELEASES_LEVEL, StackHold
+from stackd.engine.state.source_builds import builds_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
+from stackd.spec.build_recipe import unbuilt_name
+from stackd.spec.digest import spec_digest
 
 
 def hold_of(view: View, source: Source, stack: str) -> StackHold | None:
@@ -39,7 +42,30 @@ def _has_effect(view: View, hold: StackHold) -> bool:
 def is_rejected(view: View, source: Source, stack: StackManifest) -> bool:
     """Return True if `stack` is the definition that a hold keeps out."""
     hold = hold_of(view, source, stack.name)
-    return hold is not None and hold.definition == definition_of(view, stack)
+    if hold is None:
+        return False
+    if hold.definition == definition_of(view, stack):
+        return True
+    return bool(hold.unbuilt_definition) and hold.unbuilt_definition == unbuilt_definition_of(view, source, stack)
+
+
+def unbuilt_definition_of(view: View, source: Source, stack: StackManifest) -> str:
+    """Return a digest of a stack's files with the inputs of its builds in place of their images, or "" if it runs none."""
+    builds = [build for build in builds_of(view, source.name) if build.stack == stack.name]
+    builds.sort(key=lambda build: build.is_current)  # if several have produced the same image, the newest commit's counts
+    inputs = {(name, image.name): build.inputs for build in builds for name in build.services for image in build.images}
+
+    def unbuilt(service: ServiceManifest) -> ServiceManifest:
+        row = view.specs.get(service.spec)
+        if row is None or not (known := inputs.get((service.name, row.spec.container.image))):
+            return service
+        container = replace(row.spec.container, image=unbuilt_name(stack.name, known))
+        return replace(service, spec=spec_digest(replace(row.spec, container=container)))
+
+    services = tuple(map(unbuilt, stack.services))
+    if services == stack.services:
+        return ""
+    return definition_of(view, replace(stack, services=services))
 
 
 def without_holds(source: Source, stacks: Container[str]) -> Source:
@@ -101,6 +127,7 @@ def hold_after_failure_action(draft: Draft, service: Service, at: Instant) -> No
         commit=release.label,
         at=at,
         principal=SYSTEM,
+        unbuilt_definition=unbuilt_definition_of(draft, source, row.stack),
     )
     if hold.release != release.number or any(fallback.name == name for fallback in hold.fallbacks):
         return

@@ -10,7 +10,7 @@ from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.outcomes import Cause
-from stackd.engine.state.values import SYSTEM, Principal, RevisionState
+from stackd.engine.state.values import BUILDS_LEVEL, SYSTEM, Principal, RevisionState
 
 RELEASES_LEVEL = 8
 """Feature level from which releases and holds of stacks are stored. Below it, releases are derived from the revisions."""
@@ -117,6 +117,8 @@ class StackHold(Record):
     - `commit`: the commit that was rolled back.
     - `fallbacks`: the versions to which services of that release have returned by their `failure_action`.
     - `returns_with`: if it was reverted only because others of its group have failed, those stacks.
+    - `unbuilt_definition`: the digest of that definition before its builds, or "" if it has none. It also keeps out another
+      image of the same code, as when a restored cluster builds it again.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -129,6 +131,7 @@ class StackHold(Record):
     principal: Principal
     fallbacks: tuple[ServiceManifest, ...] = ()
     returns_with: Annotated[tuple[str, ...], since(GROUPS_LEVEL)] = ()
+    unbuilt_definition: Annotated[str, since(BUILDS_LEVEL)] = ""
 
     @property
     def is_automatic(self) -> bool:

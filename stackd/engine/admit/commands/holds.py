@@ -10,7 +10,7 @@ from stackd.engine.admit.commands.releases import differing_stacks
 from stackd.engine.admit.inputs import DeployCommit, RestoreStacks
 from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import hold_of, is_rejected, retrying, without_holds
+from stackd.engine.state.holds import hold_of, is_rejected, retrying, unbuilt_definition_of, without_holds
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.ownership import source_of
@@ -137,6 +137,7 @@ def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:
                 at=draft.now,
                 principal=given.principal,
                 returns_with=() if name in given.failed else given.failed[:FAILED_STACKS_MAX],
+                unbuilt_definition=unbuilt_definition_of(draft, source, present) if present else "",
             )
             holds[name] = _on_top_of(holds.get(name), hold)
         if name in holds and holds[name].definition == _definition(draft, wanted[name]):

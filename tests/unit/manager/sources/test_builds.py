@@ -515,6 +515,24 @@ def test_a_restored_cluster_wants_the_images_that_it_has_lost():
     play(story)
 
 
+@pytest.mark.parametrize("target", ["shop", ""])
+def test_code_that_was_rolled_back_stays_out_when_a_restored_cluster_builds_it_again(target):
+    async def story(manager):
+        project = await Project(manager).start(builder="host1")
+        await project.push({"shop/src/code": "2"})
+        await project.run_builder("2")
+        await project.run(f"rollback {target} --yes", 0)
+        await project.execute(ReportClusterRestore())
+        await project.push({"README": "unrelated"})
+        await project.run_builder("2 without a cache")
+        assert project.image() == image("1")
+        await project.run("sync main --stack shop --retry", 0)
+        await project.poll()
+        assert project.image() == image("2 without a cache")
+
+    play(story)
+
+
 async def pipeline(manager, settings="", **production):
     project = Project(manager)
     await project.add("staging", environment="staging", suffix="-staging")
