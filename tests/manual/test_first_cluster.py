@@ -48,7 +48,7 @@ def test_the_example_of_the_concepts_has_the_tasks_of_the_diagram(tmp_path):
     with operator_of(tmp_path) as user:
         user.image("nginx:alpine", serving("web", 80))
         user.image("redis:7-alpine", serving("from the database", 6379))
-        user.type(f"stackd apply -f {user.write('stack.yaml', CONCEPTS['Stacks, services and tasks'])}")
+        user.type(f"stackd apply -f {user.write('stack.yaml', CONCEPTS['Stack'])}")
         assert {task.name for task in user.manager.running_tasks()} == set(
             re.findall(r"task: (\S+)", CONCEPTS["Concepts"].text)
         )
