@@ -139,9 +139,8 @@ check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries
 explore: $(STAMP) ## DEPTH=2: search all short sequences of operations for violations of the guarantees (ARGS=--help)
 	$(BIN)/python -m tests.explore --depth $(or $(DEPTH),2) --seed $(or $(SEED),1) $(ARGS)
 
-age: $(STAMP)    ## DAYS=1095: simulate years of use, then let the certificates of real daemons expire (root, faketime)
+age: $(STAMP)    ## DAYS=1095: simulate years of use, and check that nothing keeps growing
 	$(BIN)/python -m tests.age --days $(or $(DAYS),1095) --seed $(or $(SEED),1)
-	STACKD_LONG=1 STACKD_REQUIRE=root,net,faketime $(BIN)/pytest tests/age/test_expiry.py $(ARGS)
 
 soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
 	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)

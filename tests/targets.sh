@@ -27,7 +27,7 @@ make fuzz N=50
 make soak COUNT=2
 make soak-raft COUNT=2
 make explore DEPTH=1 ARGS='--shapes global --operations crash'
-make age DAYS=2 ARGS='--collect-only -qq'
+make age DAYS=2
 make commits COUNT=1 ARGS='--commits 10'
 make mutants COUNT=1 ARGS='--seeds 1 --only "tasks are not spread"' \
   GENERATED='--only constraints --seeds 1 --processes 1 --tests tests/unit/engine/test_scheduling.py'
