@@ -22,7 +22,7 @@ def test_ci_runs_every_documented_make_target():
 
 def test_github_workflow_and_the_release_run_cover_every_stage():
     listed = dict(re.findall(r"^  (\w+) +(.+)", subprocess.check_output([ROOT / ".ci/run", "--help"], text=True), re.MULTILINE))
-    release = set(listed.pop("release").split())
+    release = {*listed.pop("searches").split(), *listed.pop("release").split()} - {"searches"}
     matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
     assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"system"}
     assert listed.keys() - release == {"system"}, "it runs the parts of `system` as stages of their own"
