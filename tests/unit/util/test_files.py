@@ -3,6 +3,7 @@
 import errno
 import os
 import stat
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -46,3 +47,11 @@ def test_write_atomic_keeps_the_old_content_and_no_temporary_file_when_the_disk_
     with pytest.raises(OSError, match="No space"):
         write_atomic(path, b"new", durable=True)
     assert [(file.name, file.read_bytes()) for file in tmp_path.iterdir()] == [("state", b"old")]
+
+
+def test_threads_that_replace_the_same_file_all_succeed_and_leave_one_whole_content(tmp_path):
+    contents = [bytes([number]) * 1000 for number in range(100)]
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda content: write_atomic(tmp_path / "file", content), contents))
+    assert (tmp_path / "file").read_bytes() in contents
+    assert [path.name for path in tmp_path.iterdir()] == ["file"]
