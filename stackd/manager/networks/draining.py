@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.latency import LatencyWindow
+from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
@@ -23,6 +24,9 @@ DRAIN_TIMEOUT_SECONDS = 15.0
 """Maximum wait for nodes to acknowledge that they no longer route to a stopping task. They normally respond in tens of
 milliseconds, and a restarting daemon takes seconds on a busy host. A slower node is about to be marked down.
 """
+
+RETRANSMISSION_SECONDS = 1.1
+"""Time after which a client has sent its lost SYN again (RFC 6298, 2.1). NAT still leads that to the task of the first one."""
 
 
 class ConnectionDrainer:
@@ -41,12 +45,13 @@ class ConnectionDrainer:
         self._release = release
         self._tracker = AckTracker()
         self._held: dict[TaskId, int] = {}
+        self._awaiting_retransmissions: set[TaskId] = set()
         self._sent_at: dict[int, float] = {}
         self._latencies = LatencyWindow()
 
     def __contains__(self, task_id: object, /) -> bool:
         """Return True if the task is being drained and must keep running for now."""
-        return task_id in self._held
+        return task_id in self._held or task_id in self._awaiting_retransmissions
 
     def settled(self) -> float:
         """Return the highest Raft log index whose routing updates all nodes have acknowledged."""
@@ -90,7 +95,7 @@ class ConnectionDrainer:
             services = filter(None, map(self._view.services.get, {task.service_id for task in stopping}))
             waiting = {service.id for service in services if requests_wait(self._view, service)}
             stopping = [task for task in stopping if task.service_id in waiting]
-        held = [task for task in served_by_others(self._view, stopping) if task not in self._held]
+        held = [task for task in served_by_others(self._view, stopping) if task not in self]
         if not held or self.settled() >= index:
             return
         self._held.update(dict.fromkeys(held, index))
@@ -133,5 +138,21 @@ class ConnectionDrainer:
 
     def _release_all(self, tasks: Iterable[TaskId]) -> None:
         for task in tasks:
-            if self._held.pop(task, None) is not None:
+            if self._held.pop(task, None) is None:
+                continue
+            if self._may_await_retransmissions(task):
+                self._awaiting_retransmissions.add(task)
+                asyncio.get_running_loop().call_later(RETRANSMISSION_SECONDS, self._end_retransmissions, task)
+            else:
                 self._release(task)
+
+    def _may_await_retransmissions(self, task_id: TaskId) -> bool:
+        """Return True if packets to a task can be lost between nodes, and no request waits for its end."""
+        task = self._view.tasks.get(task_id)
+        if task is None or not self._tracker.has_several_nodes():
+            return False
+        return finish_time(self._view, task) > 0
+
+    def _end_retransmissions(self, task: TaskId) -> None:
+        self._awaiting_retransmissions.discard(task)
+        self._release(task)

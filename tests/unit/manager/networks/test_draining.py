@@ -19,6 +19,7 @@ from stackd.api.agent.messages import (
 )
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId, TaskId
+from stackd.base.time import MINUTE
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
@@ -67,15 +68,17 @@ class Node:
             task.cancel()
 
 
-def stop_after(*, sleeps: bool) -> float:
+def stop_after(*, sleeps: bool, finish_time: int = 0, other_slot: int = 1) -> float:
     """Return the seconds until a task is told to stop, with another node that acknowledges or `sleeps`."""
     waited: list[float] = []
 
     async def scenario() -> None:
         service = msgspec.structs.replace(a_service(), spec=spec_digest(SPEC))
-        harness = DispatcherHarness(
-            service, a_spec_row(SPEC), a_node("n1"), a_node("n2"), a_task("t1", spec=SPEC), a_task("t2", spec=SPEC)
+        service = msgspec.structs.replace(
+            service, settings=msgspec.structs.replace(service.settings, finish_time_ns=finish_time)
         )
+        other = msgspec.structs.replace(a_task("t2", spec=SPEC), slot=other_slot)
+        harness = DispatcherHarness(service, a_spec_row(SPEC), a_node("n1"), a_node("n2"), a_task("t1", spec=SPEC), other)
         harness.write(*(a_task_status(task, TaskState.RUNNING) for task in ("t1", "t2")))
         nodes = [Node(harness, "n1"), Node(harness, "n2", sleeps=sleeps)]
         await asyncio.sleep(5)
@@ -92,6 +95,14 @@ def stop_after(*, sleeps: bool) -> float:
 
 def test_draining_task_stops_as_soon_as_all_nodes_confirm_that_they_no_longer_route_to_it() -> None:
     assert stop_after(sleeps=False) < 0.1
+
+
+def test_task_that_was_replaced_start_first_stays_until_a_lost_syn_has_been_sent_again() -> None:
+    assert 1 < stop_after(sleeps=False, finish_time=MINUTE) < 1.5
+
+
+def test_task_whose_successor_waits_for_its_end_awaits_no_lost_syn() -> None:
+    assert stop_after(sleeps=False, finish_time=MINUTE, other_slot=2) < 0.1
 
 
 def test_connection_draining_times_out_for_an_unresponsive_node() -> None:
