@@ -41,9 +41,10 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 _SOFT, _HARD = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (max(_SOFT, min(_HARD, 65536)), _HARD))
 
-# Background jobs of a shell script ignore SIGINT. Restore the handler, or every subprocess of the tests would ignore it too.
+# Background jobs of a shell script ignore SIGINT and SIGQUIT. Restore them, or every subprocess would ignore them too.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 
 # Thousands of collected tests make a large heap. With the default threshold, the garbage collector scans it again and again.
 gc.set_threshold(20_000)
