@@ -3,8 +3,8 @@
 # Runs the tests that `make test` leaves out. With STACKD_LONG=1, only the tests marked `long` run.
 #
 # The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
-# folders run at once, each as a group with its own pytest. They don't use xdist, which kills its workers a few seconds after
-# Ctrl-C. A group's output appears when it ends, and the failures of all groups are listed again at the end.
+# folders run at once (five of long tests), each as a group with its own pytest. They don't use xdist, which kills its workers a
+# few seconds after Ctrl-C. A group's output appears when it ends, and the failures of all groups are listed again at the end.
 # Under .ci/run, which sets STACKD_RESUME, each group's pass is recorded, so that a failure repeats only its own group.
 #
 # Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
@@ -22,7 +22,8 @@ unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore tests/age)
 longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
 selection="not basic"
-[ -z "${STACKD_LONG:-}" ] || selection=long
+at_once=3
+[ -z "${STACKD_LONG:-}" ] || selection=long at_once=5
 reports=$(mktemp -d)
 touch "$reports"/.{passed,failed}
 declare -A groups=() # process IDs by name
@@ -30,8 +31,8 @@ declare -A passes=() test_folders=()
 kind=${STACKD_LONG:+long-}tests
 failed=0
 
-start() { # NAME FOLDERS COMMAND...: start a group in the background, as soon as fewer than three are running
-  wait_until_at_most 2
+start() { # NAME FOLDERS COMMAND...: start a group in the background, as soon as there is room for it
+  wait_until_at_most $((at_once - 1))
   test_folders[$1]=$2
   passes[$1]=
   [ -z "${STACKD_RESUME:-}" ] || passes[$1]=$(pass_file "$kind-$1" "$2" 2>/dev/null)
