@@ -19,6 +19,7 @@ from tests.support.stack_files.traefik_labels import ODD_PATHS, OFFICE, PORTS, R
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy", "traefik")
 
+LONG = (pytest.mark.long, pytest.mark.timeout(1200))  # it needs two minutes of CPU time
 TRAEFIK_PORT, DOCKER_PORT = 8000, 2375
 DEFAULT_RULE = "Host(`{{ normalize .Name }}.test`)"
 READY = {"ready": {"traefik.enable": "true", "traefik.http.services.ready.loadbalancer.server.port": str(PORTS[0])}}
@@ -101,7 +102,7 @@ def as_deployed(services):
     return routes, [*shop.warnings().splitlines(), *shop.problems()]
 
 
-@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 540), marks=pytest.mark.long)], ids=["sample", "500"])
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 540), marks=LONG)], ids=["sample", "500"])
 def test_stackd_serves_nothing_that_traefik_refuses_and_warns_of_other_differences(seeds, tmp_path) -> None:
     sets = {f"h{seed}.test": label_set(seed) for seed in seeds} | {"shop-ready.test": READY}
     deployed = {host: as_deployed(services) for host, services in sets.items()}
