@@ -70,7 +70,7 @@ def _add_busybox(archive: tarfile.TarFile) -> None:
 def _add_python(archive: tarfile.TarFile) -> None:
     """Add the running interpreter at its host path, so that it finds its standard library without configuration."""
     binary = (Path(sys.base_prefix) / "bin" / f"python{sys.version_info.major}.{sys.version_info.minor}").resolve()
-    library = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix}))
+    library = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix})).resolve()
     files = [file for file in sorted(library.rglob("*")) if file.is_file() and not _left_out(file.relative_to(library))]
     binaries = [binary, *(file for file in files if file.suffix == ".so")]
     for file in {*binaries, *files, *shared_libraries(binaries)}:

@@ -32,7 +32,7 @@ def run(tmp_path):
     before, after = script.read_text().split("\nstages=()\n")
     script.write_text(before + STAGES + after)
     (tmp_path / ".gitignore").write_text("build\n")
-    (tmp_path / "code.py").touch()
+    (tmp_path / "module.py").touch()
     subprocess.run("git init --quiet && git add --all", shell=True, cwd=tmp_path, check=True)
 
     def run(stage="release", during_test="", during_search=""):
@@ -49,11 +49,11 @@ def stages_of(done):
 @pytest.mark.parametrize(
     ("change", "repeated"),
     [
-        ("touch code.py build/output", []),
+        ("touch module.py build/output", []),
         ("echo text >README.md", ["test"]),
-        ("echo text >code.py", ["explore", "test"]),
-        ("rm code.py", ["explore", "test"]),
-        ("chmod +x code.py", ["explore", "test"]),
+        ("echo text >module.py", ["explore", "test"]),
+        ("rm module.py", ["explore", "test"]),
+        ("chmod +x module.py", ["explore", "test"]),
         ("mkdir stackd; touch stackd/errors.md", ["explore", "test"]),
         ("mkdir -p tests/unit; touch tests/unit/test_a.py", ["test"]),
         ("mkdir -p tests/explore; touch tests/explore/test_a.py", ["explore", "test"]),
