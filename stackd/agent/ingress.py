@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PR
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress
+from stackd.ingress.hung_sessions import Peer
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.ingress.traffic import TrafficReport
 from stackd.net.kernel import namespaces, sock_diag
@@ -136,6 +137,9 @@ class _ProxyHost:
 
     def connections(self, namespace: Path) -> list[sock_diag.Connection]:
         return sock_diag.connections(str(namespace))
+
+    def abort_connections(self, namespace: Path, peer: Peer, ports: Set[int]) -> None:
+        sock_diag.abort_connections(str(namespace), peer, ports)
 
     def port_owner(self, port: int) -> str:
         return describe_port_holder("tcp", port)

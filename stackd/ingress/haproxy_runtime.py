@@ -208,10 +208,6 @@ class HaproxyRuntime:
                 self._state.draining.discard((backend_id, name))
         return busy
 
-    def close_sessions(self, server: BusyServer) -> None:
-        """End all requests that are in progress on a server."""
-        self._send(f"shutdown sessions server {server.backend}/{server.name}")
-
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
     def _add_servers(self, backend_id: str, named: Mapping[str, str]) -> Iterator[str]:

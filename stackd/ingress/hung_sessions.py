@@ -11,12 +11,17 @@ from typing import NamedTuple, Protocol
 
 from stackd.base.ids import TaskId
 
+Peer = tuple[IPv4Address | IPv6Address, int]
+
 
 class Connection(Protocol):
     """The kernel's record of one of the proxy's TCP connections."""
 
     @property
-    def peer(self) -> tuple[IPv4Address | IPv6Address, int]: ...
+    def port(self) -> int: ...
+
+    @property
+    def peer(self) -> Peer: ...
 
     @property
     def is_established(self) -> bool: ...
@@ -36,20 +41,27 @@ class BusyServer(NamedTuple):
     def task(self) -> TaskId:
         return TaskId(self.name.partition(".")[0])
 
+    @property
+    def peer(self) -> Peer:
+        host, _, port = self.address.rpartition(":")
+        return ip_address(host.strip("[]")), int(port)
+
+
+class Hang(NamedTuple):
+    """The time at which a server's sessions were found hung, and their ports. Later ones may be to a successor."""
+
+    since: float
+    ports: Set[int]
+
 
 def has_ended(server: BusyServer, known_tasks: Set[TaskId]) -> bool:
     """Return True if a server stands for a task that has left its network. The proxy's own servers have no port."""
     return server.address.rpartition(":")[2].isdecimal() and server.task not in known_tasks
 
 
-def is_hung(server: BusyServer, connections: Iterable[Connection]) -> bool:
-    """Return True if the proxy awaits data from an ended task, and has none left to pass on to a slow client.
-
-    HAProxy can only close all sessions of a server at once.
-    """
-    host, _, port = server.address.rpartition(":")
-    peer = ip_address(host.strip("[]")), int(port)
-    own = [connection for connection in connections if connection.peer == peer]
+def hung_ports(server: BusyServer, connections: Iterable[Connection]) -> set[int]:
+    """Return the local ports on which the proxy awaits data from an ended task, unless a slow client still has some to read."""
+    own = [connection for connection in connections if connection.peer == server.peer]
     if any(connection.unread_bytes for connection in own):
-        return False
-    return any(connection.is_established for connection in own)
+        return set()
+    return {connection.port for connection in own if connection.is_established}

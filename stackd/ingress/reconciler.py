@@ -36,7 +36,7 @@ from stackd.ingress.haproxy_process import (
 )
 from stackd.ingress.haproxy_runtime import GRACE_SECONDS, HaproxyRuntime, certificates_in
 from stackd.ingress.haproxy_tables import plan_tables
-from stackd.ingress.hung_sessions import BusyServer, Connection, has_ended, is_hung
+from stackd.ingress.hung_sessions import BusyServer, Connection, Hang, Peer, has_ended, hung_ports
 from stackd.ingress.passwords import PasswordVerifier
 from stackd.ingress.traffic import TrafficMeter
 from stackd.util.reconciler import ReconcilerThread
@@ -102,6 +102,10 @@ class IngressHost(Protocol):
         """Return the open TCP connections of a network namespace. Raises OSError."""
         ...
 
+    def abort_connections(self, namespace: Path, peer: Peer, ports: Set[int]) -> None:
+        """Make the connections of a network namespace from the local `ports` to `peer` fail. Raises OSError."""
+        ...
+
     def port_owner(self, port: int) -> str:
         """Describe the process that listens on a TCP port of this host, or return "" if it is unknown."""
         ...
@@ -130,7 +134,7 @@ class IngressReconciler:
         self._route_failure = self._update_failure = ""
         self._update_at = 0.0
         self._drain_backoff = Backoff(DRAIN_CHECK_SECONDS, CHECK_INTERVAL_SECONDS)
-        self._hung_since: dict[BusyServer, float] = {}
+        self._hangs: dict[BusyServer, Hang] = {}
         self._runtime: HaproxyRuntime | None = None
         self._children: list[subprocess.Popen[bytes]] = []
         self._verifier: PasswordVerifier | None = None
@@ -249,33 +253,29 @@ class IngressReconciler:
             self._runtime.measure(self.traffic)
             rotate_logs(self._folder, self._access_log)
         if not has_changed:
-            self._close_hung_sessions(self._runtime, self._folder, self._runtime.remove_drained())
+            self._abort_hung_connections(self._folder / NAMESPACE, self._runtime.remove_drained())
         if desired.settings.trusted_proxies and not self._has_lua:
             return "trusted proxies need an HAProxy that was built with Lua"
         return self._route_failure or self._update_failure
 
-    def _close_hung_sessions(self, runtime: HaproxyRuntime, folder: Path, busy: Sequence[BusyServer]) -> None:
-        """Close the sessions that have waited for an ended task for GRACE_SECONDS, in which its last packets can arrive."""
-        hung = self._find_hung(folder, busy)
+    def _abort_hung_connections(self, namespace: Path, busy: Sequence[BusyServer]) -> None:
+        """Abort the connections that have waited for an ended task for GRACE_SECONDS, in which its last packets can arrive."""
         now = time.monotonic()
-        self._hung_since = {server: self._hung_since.get(server, now) for server in hung}
-        for server, since in self._hung_since.items():
-            if now - since >= GRACE_SECONDS:
-                log.info("closing the proxy's sessions with a task that has ended: task=%s", server.task)
-                runtime.close_sessions(server)
-
-    def _find_hung(self, folder: Path, busy: Sequence[BusyServer]) -> list[BusyServer]:
-        if not busy or (known := self._host.tasks_on_networks()) is None:
-            return []
-        ended = [server for server in busy if has_ended(server, known)]
-        if not ended:
-            return []
         try:
-            connections = self._host.connections(folder / NAMESPACE)
+            hung = self._find_hung(namespace, busy)
+            self._hangs = {server: self._hangs.get(server) or Hang(now, ports) for server, ports in hung.items()}
+            for server in [server for server, hang in self._hangs.items() if now - hang.since >= GRACE_SECONDS]:
+                self._host.abort_connections(namespace, server.peer, self._hangs.pop(server).ports)
+                log.info("aborted the proxy's connections to a task that has ended: task=%s", server.task)
         except OSError as error:
-            log.warning("failed to read the proxy's connections, closing all those to ended tasks: error=%s", error)
-            return ended
-        return [server for server in ended if is_hung(server, connections)]
+            log.warning("failed to abort the proxy's connections to ended tasks, their requests will time out: error=%s", error)
+
+    def _find_hung(self, namespace: Path, busy: Sequence[BusyServer]) -> dict[BusyServer, set[int]]:
+        if not busy or (known := self._host.tasks_on_networks()) is None:
+            return {}
+        ended = [server for server in busy if has_ended(server, known)]
+        connections = self._host.connections(namespace) if ended else ()
+        return {server: ports for server in ended if (ports := hung_ports(server, connections))}
 
     def _find_or_start(self, program: str, folder: Path, options: ProxyOptions) -> bool:
         """Reuse the running HAProxy if it has the right configuration and ports, and otherwise start a new one. Return True if

@@ -6,18 +6,21 @@ messages are encoded here, because starting tasks are polled and pyroute2 is slo
 
 from __future__ import annotations
 
+import errno
 import socket
 import struct
+from collections.abc import Container
 from ipaddress import IPv4Address, IPv6Address
 from typing import NamedTuple
 
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.codec import DUMP, HEADER_BYTES, raw_message
+from stackd.net.kernel.codec import ACK, DUMP, HEADER_BYTES, raw_message
 from stackd.net.kernel.netlink import NetlinkSocket
 
 _NETLINK_SOCK_DIAG = 4
 _TCPDIAG_GETSOCK = 18
 _SOCK_DIAG_BY_FAMILY = 20
+_SOCK_DESTROY = 21
 _TCP_LISTEN = 10
 
 _TCP_ESTABLISHED = 1
@@ -26,8 +29,11 @@ _TCP_OPEN = sum(1 << state for state in (_TCP_ESTABLISHED, 4, 8, 9, 11))
 
 _INET_DIAG_INFO = 2
 
-_REQUEST = struct.Struct("=BBBxI48x")
-"""`inet_diag_req_v2`: the family, the protocol, the wanted attributes and the states."""
+_REQUEST = struct.Struct("=BBBxI48s")
+"""`inet_diag_req_v2`: the family, the protocol, the wanted attributes, the states, and the ID of a single socket."""
+
+_SOCKET_ID = struct.Struct("=B3x48s")
+"""The start of `inet_diag_msg`: the family and the socket's ID."""
 
 _LISTENERS_REQUEST = raw_message(_TCPDIAG_GETSOCK, DUMP, struct.pack("=52xI4x", 1 << _TCP_LISTEN))
 """An `inet_diag_req` with only the states. Each request makes the kernel scan its table of listeners, which all namespaces
@@ -69,12 +75,27 @@ class Connection(NamedTuple):
 
 def connections(namespace: str) -> list[Connection]:
     """Return the open TCP connections of a network namespace. Raises OSError like `open_ports`."""
-    found = []
     with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
-        for family in (socket.AF_INET, socket.AF_INET6):
-            request = _request(family, _TCP_OPEN, attributes=1 << (_INET_DIAG_INFO - 1))
-            found += [_parse_connection(message) for message in netlink.dump(request)]
-    return found
+        return [_parse_connection(message) for message in _dump_connections(netlink)]
+
+
+def abort_connections(namespace: str, peer: tuple[IPv4Address | IPv6Address, int], ports: Container[int]) -> None:
+    """Make the connections from the local `ports` to `peer` fail, as if the peer had reset them.
+
+    Raises OSError like `open_ports`, and if the kernel was built without CONFIG_INET_DIAG_DESTROY."""
+    with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
+        for message in _dump_connections(netlink):
+            connection = _parse_connection(message)
+            if connection.peer == peer and connection.port in ports:
+                family, socket_id = _SOCKET_ID.unpack_from(message, HEADER_BYTES)
+                request = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _TCP_OPEN, socket_id)
+                netlink.send_batch(raw_message(_SOCK_DESTROY, ACK, request), ignore=(errno.ENOENT,))
+
+
+def _dump_connections(netlink: NetlinkSocket) -> list[bytes]:
+    attributes = 1 << (_INET_DIAG_INFO - 1)
+    requests = (_request(family, _TCP_OPEN, attributes=attributes) for family in (socket.AF_INET, socket.AF_INET6))
+    return [message for request in requests for message in netlink.dump(request)]
 
 
 def _parse_connection(message: bytes) -> Connection:
@@ -131,7 +152,7 @@ def _listeners(netlink: NetlinkSocket) -> list[tuple[int, int, bytes]]:
 
 
 def _request(family: int, states: int, *, attributes: int) -> bytes:
-    return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, attributes, states))
+    return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, attributes, states, b""))
 
 
 def unpack_address(packed: bytes) -> IPv4Address | IPv6Address:

@@ -45,6 +45,9 @@ class FakeIngressHost:
     def connections(self, namespace: Path) -> list[sock_diag.Connection]:
         return sock_diag.connections(str(namespace))
 
+    def abort_connections(self, namespace, peer, ports):
+        sock_diag.abort_connections(str(namespace), peer, ports)
+
     def port_owner(self, port: int) -> str:
         return ""
 
