@@ -87,4 +87,5 @@ def test_every_dependency_of_the_daemon_is_pinned_against_upgrades() -> None:
                 names.append(required.name)
     files = (file for name in names[1:] for file in distribution(name).files or () if file.suffix in (".py", ".so"))
     packages = {file.parts[0].partition(".")[0] for file in files}
-    assert set(filter(str.isidentifier, packages)) - {*DAEMON_PACKAGES, "setup"} == set()  # one wheel ships its setup.py
+    never_imported = {"setup", "pr2modules"}  # one wheel ships its setup.py, and an old pyroute2 an alias of itself
+    assert set(filter(str.isidentifier, packages)) - {*DAEMON_PACKAGES, *never_imported} == set()
