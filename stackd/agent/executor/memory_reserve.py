@@ -26,6 +26,7 @@ def workload_memory(host: Mapping[str, int], tasks: Mapping[str, int], usage: in
     and the available memory omits caches such as that of ZFS.
     """
     used_by_others = host["AnonPages"] - tasks.get("anon", tasks.get("rss", 0))
+    used_by_others += host["Shmem"] - tasks.get("shmem", 0)  # files in a tmpfs, such as /tmp, can't be evicted either
     cached = sum(tasks.get(key, 0) for key in ("active_file", "inactive_file", "slab_reclaimable"))
     return max(
         host["MemTotal"] - used_by_others - RESERVED_BYTES,

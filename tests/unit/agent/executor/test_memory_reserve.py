@@ -2,7 +2,7 @@
 
 import pytest
 
-from stackd.agent.executor.memory_reserve import reserve_memory
+from stackd.agent.executor.memory_reserve import reserve_memory, workload_memory
 
 VERSIONS = {
     "memory.current": "anon {0}\ninactive_file {1}\n",
@@ -24,7 +24,7 @@ VERSIONS = {
     ],
 )
 def test_tasks_get_what_the_host_can_spare(tmp_path, usage_file, others, tasks, cached, available, swappiness, allowed):
-    host = {"MemTotal": 1024, "MemAvailable": available, "AnonPages": others + tasks, "SwapFree": 1000}
+    host = {"MemTotal": 1024, "MemAvailable": available, "AnonPages": others + tasks, "Shmem": 0, "SwapFree": 1000}
     (tmp_path / "meminfo").write_text("".join(f"{key}:   {mib << 10} kB\n" for key, mib in host.items()))
     (tmp_path / "sys/vm").mkdir(parents=True)
     (tmp_path / "sys/vm/swappiness").write_text(f"{swappiness}\n")
@@ -37,3 +37,9 @@ def test_tasks_get_what_the_host_can_spare(tmp_path, usage_file, others, tasks, 
 def test_nothing_is_limited_without_a_memory_controller(tmp_path):
     reserve_memory(tmp_path / "limit")
     assert not (tmp_path / "limit").exists()
+
+
+@pytest.mark.parametrize(("of_tasks", "allowed"), [(0, 550), (100, 650)])
+def test_files_in_a_tmpfs_count_as_the_hosts_own_use_unless_tasks_have_written_them(of_tasks, allowed):
+    host = {"MemTotal": 1024 << 20, "MemAvailable": 0, "AnonPages": 150 << 20, "Shmem": 100 << 20}
+    assert workload_memory(host, {"shmem": of_tasks << 20}, of_tasks << 20) == allowed << 20
