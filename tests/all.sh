@@ -10,7 +10,7 @@
 # Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
 # The script asks each pytest to stop, and waits until it has removed what it started (see tests/support/interruption.py).
 set -uo pipefail
-source .ci/passes
+source "$(dirname "$0")/../.ci/passes"
 export -n STACKD_RESUME # some tests run this script
 pytest=$1
 shift
