@@ -159,8 +159,8 @@ class _Commit:
         """Return the result of a stack that was rolled back while this commit was the source's newest."""
         rollbacks = takewhile(lambda row: row.back_from or row.is_partial, self._later(own))
         stacks = sorted({name for row in rollbacks for name in row.changed or ()})
-        for history in release_histories(self._view, stacks).values():
-            found = stack_result(self._view, history, own, as_it_runs=False)
+        for name, history in release_histories(self._view, stacks).items():
+            found = stack_result(self._view, name, history, own, as_it_runs=False)
             if found.state is CommitState.ROLLED_BACK:
                 return found
         return None
@@ -180,7 +180,7 @@ class _Commit:
     def _of_stack(self, name: str, history: list[Release], own: Revision) -> Finding:
         is_released = any(one.label == self._commit for one in history)
         is_asked = bool(self._focus.stacks) and not self._focus.is_inherited
-        found = stack_result(self._view, history, own, as_it_runs=is_asked or not is_released)
+        found = stack_result(self._view, name, history, own, as_it_runs=is_asked or not is_released)
         if found.state is CommitState.PAUSED and own.state is RevisionState.CONVERGED and not is_asked:
             return CONVERGED  # a stopped service that the commit didn't change doesn't count
         if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):

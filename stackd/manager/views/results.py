@@ -26,7 +26,7 @@ def deployment_result(view: View, revision: Revision) -> Finding:
     if revision.state is not RevisionState.CONVERGED:
         return stored
     histories = release_histories(view, _held_stacks_that_count(view, revision))
-    held = (stack_result(view, history, revision, as_it_runs=False) for history in histories.values())
+    held = (stack_result(view, name, history, revision, as_it_runs=False) for name, history in histories.items())
     found = worst_finding([stored, *held])
     if found.state is CommitState.PAUSED:
         return found._replace(state=CommitState.ROLLING)

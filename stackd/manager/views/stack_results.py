@@ -52,11 +52,13 @@ def worst_finding(findings: Iterable[Finding]) -> Finding:
     return min(findings, key=lambda found: (_WORST_FIRST.index(found.state), not found.evidence))
 
 
-def stack_result(view: View, history: Sequence[Release], revision: Revision, *, as_it_runs: bool) -> Finding:
+def stack_result(view: View, stack: str, history: Sequence[Release], revision: Revision, *, as_it_runs: bool) -> Finding:
     """Return the result of the release that a revision's commit asks for. With `as_it_runs`, a release that is still the
     current one must work now, and not only have worked once.
     """
     wanted, rollback = _trace(history, revision)
+    if wanted is None and stack in revision.held:  # the revision outlives the releases, and still records the hold
+        return Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
     if wanted is None:
         return OVERTAKEN
     state, cause = wanted.state, wanted.cause

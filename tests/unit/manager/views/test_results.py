@@ -2,6 +2,7 @@
 
 import pytest
 
+from stackd.engine.slots import manifest_retention
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.planned_source import app
 from tests.support.builders.team import ROLLS_BACK
@@ -52,3 +53,32 @@ def test_history_marks_only_the_release_that_was_rolled_back(tell):
             assert rejected[:12] in line
 
     tell(story)
+
+
+@pytest.mark.parametrize(
+    ("settings", "release", "command"),
+    [
+        ("", {"shop": app("app:2")}, "rollback shop --yes"),
+        ("", {"shop": app("bad", ROLLS_BACK)}, "status"),
+        ("on_failure: revert", {"shop": app("bad")}, "status"),
+        ("on_failure: revert", {"new": app("bad")}, "status"),
+    ],
+    ids=["person", "failure_action", "revert", "revert_of_a_new_stack"],
+)
+def test_commit_that_a_hold_kept_out_stays_rolled_back_after_the_releases_expire(tell, monkeypatch, settings, release, command):
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+    monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+    (stack,) = release
+
+    async def story(team):
+        rejected = await team.push(**release)
+        await team.run(command, 0)
+        await team.run("sync main --wait", 6)
+        readme = await team.push()
+        for version in range(3, 8):
+            await team.push(**{stack: app(f"app:{version}")})
+            assert (await team.read(f"history {readme}"))["result"] == "rolled_back"
+            await team.wait(readme, 6)
+        assert rejected not in {one.label for one in team.manager.view.stored_releases(stack)}
+
+    tell(story, settings)
