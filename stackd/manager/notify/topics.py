@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -19,7 +19,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, SentNotification, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
-from stackd.manager.core.problem_folding import fold_problems
+from stackd.manager.core.problem_folding import FoldedProblem, fold_problems
 from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.traffic import SERVER_ERRORS
@@ -70,18 +70,33 @@ def topics_for_channel(
             by_targets[targets_of(view, channel, problem.stack, problem.source)].append(problem)
     reported = {
         (record.failure, targets_of(view, channel, record.stack, record.source)): record
-        for record in sent
+        for record in sorted(sent, key=lambda record: record.at)  # the newest counts
         if record.failure and not record.is_over and not record.key.startswith("warning:")
     }
     topics = []
     for targets, received in by_targets.items():
-        for problem, consequences in fold_problems(received):
-            summaries = tuple(consequence.what for consequence in consequences)
-            for topic in topics_of(view, (problem,)):
-                if not problem.is_consequence and (record := reported.get((problem.failure, targets))) is not None:
+        unrelated = {_identity(problem)[0] for problem in received if not problem.failure}
+        for folded in fold_problems(received):
+            summaries = tuple(consequence.what for consequence in folded.consequences)
+            record = reported.get((folded.problem.failure, targets))
+            for topic in topics_of(view, (folded.problem,)):
+                if record is not None and _is_covered(view, folded, record, unrelated):
                     topic = topic._replace(key=record.key, group=record.subject)
                 topics.append(topic._replace(news=replace(topic.news, consequences=summaries)))
     return [topic for topic in topics if is_for_channel(view, channel, topic)]
+
+
+def _is_covered(view: View, folded: FoldedProblem, record: SentNotification, unrelated: Container[str]) -> bool:
+    """Return True if the message that was sent for a failed release also covers the problem that describes it now.
+
+    Until a release has its cause, any failing service may describe it. `unrelated` has the keys of the problems that are no
+    part of a failed release now.
+    """
+    if folded.problem.is_consequence or record.key in unrelated:
+        return False
+    if folded.problem.kind in _SERVICE_KINDS and view.service_named(record.subject) is not None:
+        return record.subject in {problem.subject for problem in (folded.problem, *folded.consequences)}
+    return True
 
 
 def unsettled_groups(view: View, troubles: Troubles, activity: IngressActivity) -> frozenset[str]:
