@@ -251,15 +251,15 @@ def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCon
 def _not_restarted_condition(view: View, service: Service, task: Task) -> _LazyCondition:
     status = view.status_of(task.id)
     name, why = task_name(service, task), status.error or status.message
+    what = f"{name} {status.state.word} and is not restarted"
     if status.state not in SELF_TERMINATED:
+        what = f"{name} is not restarted"  # the last state of a lost node's task may be "running"
         why = task.why_stopped or why
     if attempts := restart_policy_of(view, task).max_attempts if task.restarts else 0:
         why += f" (restart_policy.max_attempts is {attempts})"
     elif status.state not in SELF_TERMINATED:
         why += " (restart_policy.condition is none)"
-    return _LazyCondition(
-        FAILED, lambda: f"{name} {status.state.word} and is not restarted", ConditionKind.GIVEN_UP, task, lambda: why
-    )
+    return _LazyCondition(FAILED, lambda: what, ConditionKind.GIVEN_UP, task, lambda: why)
 
 
 def _degraded_by(view: View, service: Service, failed: Task) -> _LazyCondition:

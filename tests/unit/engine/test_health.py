@@ -39,6 +39,14 @@ def test_service_health_is_failed_when_a_task_will_not_be_restarted() -> None:
     assert cluster.health() == ("failed", False, "shop_web.1 rejected and is not restarted: no such image")
 
 
+def test_task_of_a_lost_node_that_is_not_restarted_is_not_called_running() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.run(a_spec(restart=once()))
+    cluster.settle()
+    cluster.crash(1)
+    assert cluster.health().message == "shop_web.1 is not restarted: the node is down (restart_policy.condition is none)"
+
+
 def test_service_health_reports_that_no_node_is_available() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.run()
