@@ -51,9 +51,9 @@ def small_server(request, lab, guest):
     return guest
 
 
-def in_shop(guest, script, seconds=120):
+def in_shop(guest, script):
     """Run a shell script in the routed task, through the proxy."""
-    curl = (*AS_NEIGHBOR, "curl", "-fsS", "--insecure", "--noproxy", "*", "--max-time", str(seconds))
+    curl = (*AS_NEIGHBOR, "curl", "-fsS", "--insecure", "--noproxy", "*", "--max-time", "120")
     return output_of(
         *curl, "--connect-to", f"::{guest.address}:", f"https://shop.localhost/cgi-bin/run?{quote(script, safe='')}"
     )
@@ -100,7 +100,7 @@ def test_task_may_nearly_fill_a_host_whose_memory_is_full_of_page_cache(small_se
     if cache_owner == "host":
         small_server.run(write_file)
     else:
-        assert in_shop(small_server, f"{write_file} && echo done", PATIENCE_SECONDS) == "done"
+        assert in_shop(small_server, f"{write_file} && echo done") == "done"
     before = host_memory_mib(small_server)
     size = before["MemAvailable"] - SPARE_MIB
     assert before["MemFree"] < size / 2, "most of the memory must come from the cache"
@@ -114,7 +114,7 @@ def test_task_may_nearly_fill_a_host_whose_memory_is_full_of_page_cache(small_se
     try:
         in_shop(small_server, f"(dd if=/dev/zero bs={size}M count=1 | sleep 9999) >/dev/null 2>&1 &")
         eventually(assert_filled)
-        assert in_shop(small_server, f"{write_file} && cat /large >/dev/null && echo done", PATIENCE_SECONDS) == "done"
+        assert in_shop(small_server, f"{write_file} && cat /large >/dev/null && echo done") == "done"
         assert_serves(small_server)
         available = host_memory_mib(small_server)["MemAvailable"]
         print(f"cached {before['Cached']} MiB, allocated {size} MiB, left available {available} MiB")
