@@ -32,6 +32,9 @@ PATIENCE_SECONDS = float(os.environ.get("STACKD_VM_PATIENCE", "300"))
 _POLL_SECONDS = 2.0
 _KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet mitigations=off"
 _KERNEL_OPTIONS += " systemd.default_device_timeout_sec=600 systemd.default_timeout_start_sec=600"
+# QEMU 7.2 translates a program again for each address at which it is loaded. With random addresses, the translations pile up,
+# and the whole guest stalls when it reuses their pages under memory pressure.
+_KERNEL_OPTIONS += " norandmaps"
 
 
 def eventually(check: Callable[[], T]) -> T:
