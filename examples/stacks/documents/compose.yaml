@@ -21,7 +21,8 @@ services:
 
   web:
     <<: *app
-    command: gunicorn --bind 0.0.0.0:8000 --threads 4 documents.wsgi
+    # With --preload, gunicorn listens only after the application has loaded, so code that can't load gets no request.
+    command: gunicorn --preload --bind 0.0.0.0:8000 --threads 4 documents.wsgi
     volumes: [uploads:/app/media]
     depends_on:
       migrate: {condition: service_completed_successfully}

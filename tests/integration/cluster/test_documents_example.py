@@ -26,6 +26,10 @@ pytestmark = [pytest.mark.needs("root", "net", "git"), needs_shop, pytest.mark.l
 EXAMPLE = Path(__file__).parents[3] / "examples" / "stacks" / "documents"
 BACKUP = "backup: {schedule: '0 3 * * *'}"
 
+FAILS_SLOWLY = (EXAMPLE / "documents/wsgi.py").read_text() + "import time; time.sleep(6); import missing_module\n"
+FAILS_QUICKLY = "import time; time.sleep(1); import missing_module\n"
+"""Within the 3 seconds in which a server that listens before it loads gets no requests."""
+
 
 @pytest.fixture
 def site(tmp_path):
@@ -100,13 +104,12 @@ def test_rebuild_restores_the_password_that_opens_the_database(site):
         assert files_with(password[:32], site.repository.path, new[0].data) == []
 
 
-def release_image(version, *, is_broken=False):
-    """Return the application with a new version number. A broken one lacks a module that only the web server imports."""
+def release_image(version, *, wsgi=""):
+    """Return the application with a new version number. `wsgi` replaces the module that only the web server imports."""
     code = (EXAMPLE / "documents/__init__.py").read_text().replace('VERSION = "1"', f'VERSION = "{version}"')
     files = [entry("app/documents/__init__.py", code.encode(), mode=0o644)]
-    if is_broken:
-        code = (EXAMPLE / "documents/wsgi.py").read_text() + "import missing_module\n"
-        files.append(entry("app/documents/wsgi.py", code.encode(), mode=0o644))
+    if wsgi:
+        files.append(entry("app/documents/wsgi.py", wsgi.encode(), mode=0o644))
     return applications.documents_image(EXAMPLE, f"documents:{version}", layer(*files))
 
 
@@ -180,11 +183,21 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
             (folder / ".env").unlink()
             site.repository.commit({}, f"release {version}")
 
+        def assert_rolled_back_without_a_loss(version):
+            returned = {("gunicorn", "2"), ("celery", "2")}
+            with visitor(site):
+                commit(version)
+                site.run("sync", "--wait", code=6)
+                site.cluster.eventually(lambda: running_versions(secret_key) == returned, "only version 2 runs", 120)
+            assert "Version 2," in request(site)
+            assert running_versions(secret_key) == returned
+
         for build in (applications.postgres_image, applications.redis_image, applications.nginx_image):
             push(build())
         push(release_image(1))
         push(release_image(2))
-        push(release_image(3, is_broken=True))
+        push(release_image(3, wsgi=FAILS_SLOWLY))
+        push(release_image(4, wsgi=FAILS_QUICKLY))
         site.run("secret", "keygen")
         commit(1)
         site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
@@ -200,10 +213,8 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
             site.run("sync", "--wait")
             assert running_versions(secret_key) == {("gunicorn", "2"), ("celery", "2")}
 
-        with visitor(site):
-            commit(3)
-            site.run("sync", "--wait", code=6)
-            returned = {("gunicorn", "2"), ("celery", "2")}
-            site.cluster.eventually(lambda: running_versions(secret_key) == returned, "only version 2 runs", 120)
-        assert "Version 2," in request(site)
-        assert running_versions(secret_key) == returned
+        assert_rolled_back_without_a_loss(3)
+
+        stack_file = folder / "compose.yaml"
+        stack_file.write_text(stack_file.read_text().replace(" --preload ", " "))
+        assert_rolled_back_without_a_loss(4)
