@@ -33,6 +33,9 @@ services:
   worker:
     <<: *app
     command: python3 -m celery --app documents.worker worker --concurrency 1
+    # The jobs of a killed worker wait in Redis for an hour. As process 1, Celery would miss a stop signal while it loads.
+    init: true
+    stop_grace_period: 1m
     volumes: [uploads:/app/media:ro]
     depends_on:
       migrate: {condition: service_completed_successfully}
