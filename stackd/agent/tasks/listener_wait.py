@@ -45,6 +45,8 @@ class ListenerWait:
             missing = self._still_awaited(awaited, sockets or (), is_healthy=is_healthy)
             if not missing or (awaited.is_restart and waited >= RESTART_SECONDS):
                 await asyncio.sleep(0 if is_healthy else awaited.loading_ns / SECOND)
+                if awaited.loading_ns and not is_healthy:
+                    await self._wait_while_closed(handle)
                 break
             if sockets is not None:
                 readable_at = self._now()
@@ -61,6 +63,17 @@ class ListenerWait:
                     break
             await asyncio.sleep(min(max(waited * PAUSE_SHARE, PAUSE_MIN_SECONDS), PAUSE_MAX_SECONDS))
         return True
+
+    async def _wait_while_closed(self, handle: TaskHandle) -> None:
+        """Wait for up to LISTEN_SECONDS while the task has none of the awaited sockets that it had opened.
+
+        A server that fails to load closes them before it exits, and Docker reports the exit later still.
+        """
+        deadline = self._now() + LISTEN_SECONDS
+        while self._opened and self._now() < deadline:
+            if self._opened.intersection(self._controller.listeners(handle.pid) or ()):
+                return
+            await asyncio.sleep(PAUSE_MIN_SECONDS)
 
     def _still_awaited(self, awaited: AwaitedPorts, sockets: Sequence[ListeningSocket], *, is_healthy: bool) -> set[int]:
         """Return the missing ports, or none once the task has been reachable without them for SECONDARY_WAIT. An inner tier

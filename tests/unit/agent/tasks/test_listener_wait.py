@@ -11,6 +11,7 @@ from stackd.base.time import SECOND
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
+from stackd.simulation.executor import FakeController
 from stackd.simulation.host import ImageBehaviour
 from stackd.spec.stack import ContainerSpec, Healthcheck, TaskSpec
 from tests.support.builders.task_runner import scenario, working
@@ -107,6 +108,33 @@ def test_other_ends_of_the_wait(awaited, options, seconds, state):
         async with starting(host, awaited, **options) as bench:
             await asyncio.sleep(seconds)
             assert bench.states()[-2:] == [TaskState.STARTING, state]
+
+    scenario(main)
+
+
+@pytest.mark.parametrize("closed", [(), None], ids=["shutting down", "exit not yet reported"])
+def test_a_task_that_closes_its_port_while_loading_is_never_ready_before_its_exit(monkeypatch, closed):
+    async def main(host):
+        async with starting(host, replace(WEB, loading_ns=3 * SECOND), sockets=on(80), exits_after=5, exit_code=3) as bench:
+            await asyncio.sleep(2)
+            monkeypatch.setattr(FakeController, "listeners", lambda *_: closed)
+            await asyncio.sleep(5)
+            assert bench.states()[-2:] == [TaskState.STARTING, TaskState.FAILED]
+
+    scenario(main)
+
+
+@pytest.mark.parametrize(("later", "seconds"), [(on(80), 0.1), ((), 5)], ids=["opens it again", "stays closed"])
+def test_a_live_task_that_closes_its_port_while_loading_is_only_delayed(monkeypatch, later, seconds):
+    async def main(host):
+        async with starting(host, replace(WEB, loading_ns=3 * SECOND), sockets=on(80)) as bench:
+            await asyncio.sleep(2)
+            monkeypatch.setattr(FakeController, "listeners", lambda *_: ())
+            await asyncio.sleep(2)
+            assert bench.state is TaskState.STARTING
+            monkeypatch.setattr(FakeController, "listeners", lambda *_: later)
+            await asyncio.sleep(seconds)
+            assert bench.state is TaskState.RUNNING
 
     scenario(main)
 
