@@ -89,8 +89,8 @@ def topics_for_channel(
 def _is_covered(view: View, folded: FoldedProblem, record: SentNotification, unrelated: Container[str]) -> bool:
     """Return True if the message that was sent for a failed release also covers the problem that describes it now.
 
-    Until a release has its cause, any failing service may describe it. `unrelated` has the keys of the problems that are no
-    part of a failed release now.
+    Until a release has its cause, several services may describe it in turn. `unrelated` has the keys of the problems that are
+    no part of a failed release now.
     """
     if folded.problem.is_consequence or record.key in unrelated:
         return False

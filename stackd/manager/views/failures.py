@@ -15,6 +15,7 @@ from stackd.api.views import ProblemView
 from stackd.base.waiting import NEW_COMMIT
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Source
@@ -43,7 +44,7 @@ def link_failures(view: View, problems: Sequence[ProblemView]) -> list[ProblemVi
             related[release].append(problem)
     linked: dict[ProblemView, ProblemView] = {}
     for release, candidates in related.items():
-        if (main := _main_problem(release, candidates)) is None:
+        if (main := _main_problem(view, release, candidates)) is None:
             continue
         failure = f"{release.revision}-{zlib.crc32(release.stack.encode()):08x}"  # the owners of other stacks see it too
         for problem in candidates:
@@ -115,15 +116,25 @@ class _Origins:
         return None
 
 
-def _main_problem(release: Release, candidates: Sequence[ProblemView]) -> ProblemView | None:
+def _main_problem(view: View, release: Release, candidates: Sequence[ProblemView]) -> ProblemView | None:
     """Choose the problem that describes a failure: the hold after a revert, or else that of the service which failed."""
     holds = [problem for problem in candidates if problem.kind in _HOLDS and problem.stack in ("", release.stack)]
     services = [problem for problem in candidates if problem.kind in _FAILURES]
     if release.cause is not None:
         services = [problem for problem in services if problem.subject == release.cause.service]
+    else:
+        services = [problem for problem in services if not _worked_before(view, problem.subject, release)]
     if holds and (release.replaced_at or not services):
         return holds[0]
     return next(iter(services), None)
+
+
+def _worked_before(view: View, name: str, release: Release) -> bool:
+    """Return True if a release left a service unchanged, on a version that had converged."""
+    service = view.service_named(name)
+    if service is None or service.revision == release.revision:
+        return False
+    return outcome_of(view, service).has_converged
 
 
 def _follows_from(view: View, problem: ProblemView, main: ProblemView) -> bool:

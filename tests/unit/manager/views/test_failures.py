@@ -1,11 +1,15 @@
 """One failed release is one problem for people, and its consequences stand under it."""
 
+import asyncio
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.service import CREATE_SECRET, FileRequest
-from tests.support.builders.live_manager import ANN
+from stackd.engine.admit.inputs import ReportTasks
+from stackd.engine.state.task_state import TaskState
+from tests.support.builders.live_manager import ANN, NODE
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK, migrated_app
 from tests.unit.manager.notify.test_sender import Targets
@@ -66,6 +70,27 @@ def test_failure_of_the_restored_version_is_a_problem_of_its_own(tell):
         assert len(await blocks(team)) == 2
 
     tell(story, "on_failure: revert")
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_release_in_progress_is_blamed_only_for_a_service_that_it_changed(tell, is_changed):
+    slow = "deploy: {replicas: 2, update_config: {delay: 1h}}"
+
+    async def story(team):
+        manager = team.manager
+        await team.push(shop=app("app:1", slow) + "  db: {image: 'db:1'}\n")
+        image = "db:2" if is_changed else "db:1"
+        await team.push(shop=app("app:2", slow) + f"  db: {{image: '{image}'}}\n")
+        manager.broken.add(image)
+        statuses = [manager.view.status_of(task.id) for task in manager.tasks("shop_db")]
+        crashed = tuple(replace(status, state=TaskState.FAILED) for status in statuses if status.state is TaskState.RUNNING)
+        await manager.submit(ReportTasks(node_id=NODE, statuses=crashed))
+        await asyncio.sleep(60)
+        (problem,) = (await team.read("status"))["problems"]
+        assert problem["subject"] == "shop_db"
+        assert bool(problem.get("failure")) == is_changed
+
+    tell(story)
 
 
 @pytest.mark.parametrize("release", [app("bad", ROLLS_BACK), migrated_app("app:2", "bad")], ids=["rollback", "migration"])
