@@ -1,4 +1,4 @@
-"""The result of the definition that a commit gave to one stack, read from that stack's releases alone. No I/O."""
+"""The result of the definition that a commit gave to one stack, read from that stack's releases while they last. No I/O."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.releases import Release
 from stackd.engine.state.values import FailureEvidence, RevisionState
 from stackd.engine.state.view import View
@@ -57,10 +58,8 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     current one must work now, and not only have worked once.
     """
     wanted, rollback = _trace(history, revision)
-    if wanted is None and stack in revision.held:  # the revision outlives the releases, and still records the hold
-        return Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
     if wanted is None:
-        return OVERTAKEN
+        return _result_from_revisions(view, stack, revision)
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
         message = f"rolled back to {rollback.label[:8]} in {wanted.stack}{f': {cause.message}' if cause else ''}"
@@ -82,6 +81,36 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     if wanted.has_worked:
         return found  # it has stopped working since, at a time that isn't stored
     return found._replace(ended_at=wanted.finished_at)
+
+
+def _result_from_revisions(view: View, stack: str, revision: Revision) -> Finding:
+    """Return the result of a release that has expired, as far as the revisions that outlive it can tell."""
+    rolled_back = Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
+    if stack in revision.held:
+        return rolled_back
+    changes = [row for row in revisions_of(view, revision.source) if stack in (row.changed or ())]
+    if revision.back_from or revision not in changes:
+        return OVERTAKEN
+    later = changes[changes.index(revision) + 1 :]
+    is_retried = any(row.label == revision.label and not row.back_from for row in later)
+    if is_retried:
+        return OVERTAKEN
+    if later and later[0].back_from:
+        return rolled_back
+    if stack == _failed_stack(revision):
+        return Finding(CommitState(revision.state.value), f"{stack} did not converge")
+    may_be_undone = any(row.back_from for row in later)  # only releases record how far a rollback went
+    if revision.state is RevisionState.CONVERGED and not may_be_undone:
+        return CONVERGED
+    return OVERTAKEN
+
+
+def _failed_stack(revision: Revision) -> str:
+    """Return the stack of the service that a revision's cause names, which may no longer exist, or ""."""
+    if revision.cause is None:
+        return ""
+    candidates = [name for name in revision.stacks if revision.cause.service.startswith(f"{name}_")]
+    return max(candidates, key=len, default="")
 
 
 def rollback_of(history: Sequence[Release], release: Release) -> Release | None:

@@ -82,3 +82,45 @@ def test_commit_that_a_hold_kept_out_stays_rolled_back_after_the_releases_expire
         assert rejected not in {one.label for one in team.manager.view.stored_releases(stack)}
 
     tell(story, settings)
+
+
+@pytest.mark.parametrize(
+    ("settings", "file", "commands", "code"),
+    [
+        pytest.param("", app("app:2"), [], 0, id="converged"),
+        pytest.param("", app("bad"), [], 5, id="failed"),
+        pytest.param("", app("bad", ROLLS_BACK), [], 6, id="failure_action"),
+        pytest.param("on_failure: revert", app("bad"), [], 6, id="revert"),
+        pytest.param("", app("app:2"), ["rollback shop --yes"], 6, id="person"),
+        pytest.param("", app("app:2"), ["rollback shop --yes", "sync main --retry --wait"], 0, id="retried"),
+    ],
+)
+def test_commit_keeps_its_result_after_its_release_expires(tell, monkeypatch, settings, file, commands, code):
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+    monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+
+    async def story(team):
+        commit = await team.push(shop=file)
+        for command in commands:
+            await team.run(command, 0)
+        for version in range(3, 8):
+            await team.push(shop=app(f"app:{version}"))
+            await team.wait(commit, code)
+        assert commit not in {one.label for one in team.manager.view.stored_releases("shop")}
+
+    tell(story, settings)
+
+
+def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, monkeypatch):
+    async def story(team):
+        commit = await team.push(shop=app("app:2"))
+        await team.push(shop=app("app:3"))
+        await team.run("rollback shop --to 1 --yes", 0)
+        await team.wait(commit, 6)
+        monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+        monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+        for version in range(4, 9):
+            await team.push(shop=app(f"app:{version}"))
+        await team.wait(commit, 7)
+
+    tell(story)
