@@ -55,6 +55,8 @@ class Health(Check):
         if self.awaits_data() or self.is_stopped() or self.is_worker_stopped() or self.is_interrupted():
             return
         name = stack["name"]
+        if self.exempt(self._is_broken(self.run.admitted, name) and self.is_gated(name), "It waits for its approval or window"):
+            return  # the old tasks match the fix, but the update to the deployed commit has really failed
         # Without a source, a rollback says what is wanted. It also redefines the jobs, which no process shows.
         is_replaced = name in self.run.rejected and (
             self.shape.is_applied or self.shape.has_migration or self.shape.has_schedule
@@ -65,6 +67,10 @@ class Health(Check):
         for problem in problems:
             if _is_alarm(problem) and problem.get("stack") == stack["name"]:
                 self.require(False, f"false problem in {surface}", problem["what"], problem.get("why"))
+
+    def _is_broken(self, commit, stack):
+        release = self.run.commits.get(commit)
+        return release is not None and not release.part(stack).is_good
 
     def _check_healthy(self, surface, stack):
         if self.is_stopped():
