@@ -42,7 +42,9 @@ class RolloutError(StackdError):
 
     def mark_as_old(self, age: str, retry_command: str) -> None:
         """Add to the hint that this command has only found an earlier failure."""
-        note = f"this result is {age}, and nothing was tried again: to do that, run {retry_command}"
+        self.extend_hint(f"this result is {age}, and nothing was tried again: to do that, run {retry_command}")
+
+    def extend_hint(self, note: str) -> None:
         self.hint = f"{self.hint}; {note}" if self.hint else note
 
 

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitState
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.cli.core.errors import RolledBack, RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.humanize import human_duration
+from stackd.cli.wait.sources import newest_result, selected_sources
 
 
 @contextmanager
 def explaining_old_failure(daemon: Daemon, invocation: Invocation, request: CommitResultRequest) -> Iterator[None]:
-    """Add to the error of a wait for a commit that its result is older than the block."""
+    """Add to the error of a wait for a commit that its result is older than the block, or than the newest commit."""
     started = invocation.now()
     try:
         yield
@@ -26,4 +29,18 @@ def explaining_old_failure(daemon: Daemon, invocation: Invocation, request: Comm
                 age = human_duration(result.failed_seconds_ago).lower()
                 command = f"`stackd sync {result.failed_source} --stack {result.failed_stack} --retry`"
                 error.mark_as_old(f"{age} old", command)
+        if not (request.commit or request.stacks):
+            with suppress(StackdError):
+                for note in _undeployed_commits(daemon, request.source):
+                    error.extend_hint(note)
         raise
+
+
+def _undeployed_commits(daemon: Daemon, name: str) -> Iterator[str]:
+    """Say why each source's newest commit isn't deployed, because it may be the fix for the failure."""
+    for source in selected_sources(daemon.call(STATUS, Empty()), name):
+        if not source.seen:
+            continue
+        result = newest_result(daemon, source)
+        if result.state in (CommitState.BLOCKED, CommitState.PENDING):
+            yield f"the newest commit of {source.name}, {result.commit[:12]}, is {result.state}: {result.message}"

@@ -124,3 +124,27 @@ def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, mo
         await team.wait(commit, 7)
 
     tell(story)
+
+
+@pytest.mark.parametrize("command", ["sync main --wait", "sync --wait"])
+@pytest.mark.parametrize(
+    ("fix", "code", "reason"),
+    [
+        (
+            {"shop": app("app:2"), ".stackd": "approval: manual"},
+            5,
+            "newest commit of main, {}, is blocked: shop is waiting for approval",
+        ),
+        ({"shop": app("app:2", "secrets: [key]") + "secrets: {key: {external: true}}"}, 3, 'needs the secret "key"'),
+    ],
+    ids=["waits", "refused"],
+)
+def test_failure_names_the_fix_that_is_not_deployed(tell, command, fix, code, reason):
+    async def story(team):
+        await team.push(shop=app("bad"))
+        assert "newest commit" not in await team.run(command, 5)
+        commit = await team.commit(**fix)
+        output = " ".join((await team.run(command, code)).split())
+        assert reason.format(commit[:12]) in output
+
+    tell(story)
