@@ -252,7 +252,7 @@ class Run:
                 crashes[process.slot, process.build] += 1
             elif count and process.exit_code is None and process.build.is_good and process.healthy_at <= self.world.now():
                 period = min(self.shape.monitor * 2**count, self.shape.monitor + 60)
-                if self.has_done("unmount"):  # rejected tasks count too, and have no process
+                if self.has_done("unmount", "lose-disk"):  # rejected tasks count too, and have no process
                     period = self.shape.monitor + 60
                 if any(command.exit_code for command in self.commands):  # a failed update needs a minute to recover
                     period = max(period, 60)

@@ -26,6 +26,8 @@ SCENARIOS = {
     "pipeline scale-up +late-image": "a sync doesn't report that the next commit waits for its image",
     "pipeline stop good start": "a commit for a stopped stack runs its migration only at the start",
     "canary good +stop start": "a stop doesn't strand a canary",
+    "folder lose-disk release": "a service is healthy again once it has run on its released folder",
+    "web.docker.compose.start-first.no-check.delay.rollback.revert slow-crash +stop": "a correction follows a bad start",
     "data stop start": "a stopped database keeps its data",
     "built good crash stack-rollback broken-build retry": "built images return, and a broken build changes nothing",
     "built crash broken-build retry": "after a retry that deploys nothing, status still shows the revert",

@@ -17,6 +17,12 @@ class Availability(Check):
         self._taken = 0
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
+        self._has_started_bad_build = False
+
+    def started(self, process):
+        is_at_once = self.exempt(self.run.is_doing("start"), "may start all replicas of a stopped service at once")
+        if is_at_once and process.role == "web" and not process.build.is_good:
+            self._has_started_bad_build = True
 
     def committed(self, release):
         self._replicas = min(self._replicas, release.replicas)
@@ -40,7 +46,8 @@ class Availability(Check):
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
         if self.exempt(self.run.has_done("slow-crash", "crash-loop"), "The failure must show"):
-            return batch if shape.delay else math.inf
+            is_paced = shape.delay and not self._has_started_bad_build
+            return batch if is_paced else math.inf
         return batch if self._stops_first() else 0
 
     def _serving(self):
