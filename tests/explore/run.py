@@ -242,6 +242,11 @@ class Run:
             serving, (before, quiet) = [one for one in self.serving() if "crash" not in one.build.kind], self._quiet
             self._quiet = (serving, 0 if is_busy or serving != before else quiet + 1)
 
+    def _is_loading(self):
+        """Return True if a good replica has started, and is about to serve."""
+        waits = (process.healthy_at - self.world.now() for process in self.running("web") if process.build.is_good)
+        return any(0 < seconds < PATIENCE_SECONDS for seconds in waits)
+
     def _watched_until(self):
         """Return the end of the monitor periods of restarted tasks. Each crash doubles the period, up to a minute more."""
         crashes = Counter()
@@ -282,7 +287,8 @@ class Run:
         quiet_seconds = quiet_seconds or self._quiet_seconds
         while self.world.now() < self._busy_until + PATIENCE_SECONDS + 4 * self.shape.delay:
             self._busy_until = max(self._busy_until, self._crash_loops_end_at())
-            if self._quiet[1] >= quiet_seconds and self.world.now() >= max(self._busy_until, self._watched_until()):
+            is_quiet = self._quiet[1] >= quiet_seconds and not self._is_loading()
+            if is_quiet and self.world.now() >= max(self._busy_until, self._watched_until()):
                 break
             await self.wait(1)
         self.is_settled = True

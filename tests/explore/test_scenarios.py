@@ -28,6 +28,7 @@ SCENARIOS = {
     "canary good +stop start": "a stop doesn't strand a canary",
     "folder lose-disk release": "a service is healthy again once it has run on its released folder",
     "web.docker.compose.start-first.no-check.delay.rollback.revert slow-crash +stop": "a correction follows a bad start",
+    "application unpullable lose-node": "a replica that loads slowly returns on another node after a revert",
     "data stop start": "a stopped database keeps its data",
     "built good crash stack-rollback broken-build retry": "built images return, and a broken build changes nothing",
     "built crash broken-build retry": "after a retry that deploys nothing, status still shows the revert",
