@@ -370,13 +370,26 @@ class CommitSimulation:
                         yield f"the running tasks of {service.name} are {dict(running)}"
             case RevisionState.SUPERSEDED:
                 stacks = [view.stacks.get(name) for name in revision.stacks]
-                if all(stack is not None and stack.updated_at <= revision.created_at for stack in stacks):
+                is_untouched = all(stack is not None and stack.updated_at <= revision.created_at for stack in stacks)
+                if is_untouched and not self._is_overtaken(view, revision):
                     yield "none of its stacks has changed since"
             case RevisionState.FAILED | RevisionState.ROLLED_BACK:
                 if not revision.evidence:
                     yield f"no evidence of the failure was recorded: {revision.message}"
             case other:
                 yield f"{other} is not a final state"
+
+    def _is_overtaken(self, view: View, revision: Revision) -> bool:
+        """Return True if a later deployment asks for another image. It changes no service that is rolling back to that one."""
+        images = self._commit_by_label(revision.label).images
+        for later in view.revisions.values():
+            if later.source != NAME or later.created_at <= revision.created_at:
+                continue
+            later_images = self._commit_by_label(later.label).images
+            stacks = set(revision.changed or revision.stacks).difference(later.left)
+            if any(later_images.get(stack) != images.get(stack) for stack in stacks):
+                return True
+        return False
 
     def _history_violations(self, shown: Sequence[RevisionView]) -> Iterator[str]:
         """Yield the git commits that the deployment history omits, or wrongly shows as skipped or refused."""
