@@ -26,7 +26,7 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.release_history import release_images
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, RevisionState, SkippedCommit, SourceKind
+from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState, SkippedCommit, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.reader import StackReader
 from stackd.gitops.runner import SourceRunner
@@ -380,16 +380,25 @@ class CommitSimulation:
                 yield f"{other} is not a final state"
 
     def _is_overtaken(self, view: View, revision: Revision) -> bool:
-        """Return True if a later deployment asks for another image. It changes no service that is rolling back to that one."""
-        images = self._commit_by_label(revision.label).images
+        """Return True if a later deployment asks for the image that a service is rolling back to, which changes no stack."""
         for later in view.revisions.values():
             if later.source != NAME or later.created_at <= revision.created_at:
                 continue
-            later_images = self._commit_by_label(later.label).images
             stacks = set(revision.changed or revision.stacks).difference(later.left)
-            if any(later_images.get(stack) != images.get(stack) for stack in stacks):
-                return True
+            for stack, image in self._commit_by_label(later.label).images.items():
+                if stack in stacks and image == self._rollback_image(view, f"{stack}_web"):
+                    return True
         return False
+
+    @staticmethod
+    def _rollback_image(view: View, service: str) -> str | None:
+        """Return the image that a service is rolling back to, if it is."""
+        row = view.service_named(service)
+        rollout = view.rollouts.get(row.id) if row is not None else None
+        if rollout is None or rollout.state is not RolloutState.ROLLBACK_STARTED:
+            return None
+        target = view.specs.get(rollout.target)
+        return target.spec.container.image if target is not None else None
 
     def _history_violations(self, shown: Sequence[RevisionView]) -> Iterator[str]:
         """Yield the git commits that the deployment history omits, or wrongly shows as skipped or refused."""

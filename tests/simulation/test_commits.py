@@ -27,3 +27,8 @@ def test_cluster_runs_the_last_git_commit_and_has_a_correct_deploy_history_under
 def test_failed_commits_are_reverted_automatically_and_the_last_commit_runs(seed: int) -> None:
     counts = run(simulate_commits(seed, SHORT, reverts=True), grain=0.25)
     assert counts["reverted automatically"], counts
+
+
+def test_commit_may_be_superseded_during_its_rollback() -> None:
+    counts = run(simulate_commits(3112012, 200), grain=0.25)
+    assert counts["result superseded"], counts
