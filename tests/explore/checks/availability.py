@@ -18,6 +18,7 @@ class Availability(Check):
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
         self._has_started_bad_build = False
+        """Whether `stackd start` has started a bad build that a good one has yet to replace."""
 
     def started(self, process):
         is_at_once = self.exempt(self.run.is_doing("start"), "may start all replicas of a stopped service at once")
@@ -26,6 +27,8 @@ class Availability(Check):
 
     def committed(self, release):
         self._replicas = min(self._replicas, release.replicas)
+        if sum(one.build.is_good for one in self.run.serving()) >= self._replicas:
+            self._has_started_bad_build = False
 
     def node_left(self, node):
         if self._stops_first() or not self.exempt(self.run.is_doing("drain", "drain-each"), "is drained stop-first"):
