@@ -4,7 +4,7 @@ import pytest
 
 from stackd.engine.slots import manifest_retention
 from stackd.manager.notify.pending import statuses_due
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK
 
 
@@ -126,6 +126,23 @@ def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, mo
     tell(story)
 
 
+@pytest.mark.parametrize(("retried", "code"), [(["shop"], 0), (["blog"], 6), (["shop", "blog"], 7)])
+def test_result_of_an_expired_release_after_single_stacks_were_retried(tell, monkeypatch, retried, code):
+    async def story(team):
+        commit = await team.push(shop=app("app:2"), blog=app("app:2"))
+        await team.run("rollback shop --yes", 0)
+        await team.run("rollback blog --yes", 0)
+        for stack in retried:
+            await team.run(f"sync main --stack {stack} --retry --wait", 0)
+        monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+        monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+        for version in range(3, 8):
+            await team.push(shop=app(f"app:{version}"))
+        await team.wait(commit, code, "--stack shop")
+
+    tell(story)
+
+
 @pytest.mark.parametrize("command", ["sync main --wait", "sync --wait"])
 @pytest.mark.parametrize(
     ("fix", "code", "reason"),
@@ -146,5 +163,21 @@ def test_failure_names_the_fix_that_is_not_deployed(tell, command, fix, code, re
         commit = await team.commit(**fix)
         output = " ".join((await team.run(command, code)).split())
         assert reason.format(commit[:12]) in output
+
+    tell(story)
+
+
+def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
+    async def story(team):
+        await team.push(shop=app("bad"))
+        staging = await PlannedSource(team.manager, "staging").add(suffix="-staging")
+        staging.commits = team.source.commits
+        await team.run("source update main --after staging --after-time 1h", 0)
+        team.manager.sources.sync_now = lambda _name, insist, **_: team.source.sync(force=insist)
+        commit = await team.commit(shop=app("app:2"), **{".stackd": "promote: stack"})
+        staging.commit(team.source.files)
+        await staging.sync()
+        output = " ".join((await team.run("sync main --wait", 5)).split())
+        assert f"newest commit of main, {commit[:12]}, is pending: waiting for staging" in output
 
     tell(story)
