@@ -32,6 +32,10 @@ def test_every_command_with_a_result_has_json_output(stackd):
     assert [one["name"] for one in json.loads(stackd("stack", "rm", "a", "b", "--json").out)["items"]] == ["a", "b"]
 
 
+def test_every_command_shows_its_help_with_the_short_option(stackd):
+    assert [path for path, _ in leaves(cli) if "-h, --help" not in stackd(*path.split(), "-h").out] == []
+
+
 def test_every_command_that_the_code_suggests_exists_with_its_options():
     texts = (path.read_text() for path in Path(package.__file__).parent.rglob("*.py"))
     lines = {line for text in texts for line in re.findall(r"(?:run|use|with|or|then) `stackd ([a-z][^`\n|]*)`", text)}
