@@ -83,25 +83,29 @@ def test_blob_replication_needs_a_majority_of_managers(tmp_path: Path, number: i
     asyncio.run(story())
 
 
+def spec_mounting(digest: str) -> SpecRow:
+    mount = Mount(type=MountType.BIND, target="/www", content=digest)
+    return SpecRow(digest=digest, spec=TaskSpec(container=ContainerSpec(image="x", mounts=(mount,))))
+
+
 def test_manager_fetches_referenced_blobs_that_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Content that is unavailable at first is retried."""
     monkeypatch.setattr(content_replicator, "RETRY_SECONDS", 0.01)
 
     async def story() -> None:
         managers = Managers(tmp_path, 2)
-        mount = Mount(type=MountType.BIND, target="/www", content=NAME)
-        row = SpecRow(digest="d", spec=TaskSpec(container=ContainerSpec(image="x", mounts=(mount,))))
-        managers.specs["d"] = row
+        managers.specs[NAME] = spec_mounting(NAME)
         life = asyncio.create_task(managers.all["m1"].run())
         await asyncio.sleep(0.03)
         managers.stores["m0"].add(lambda file: file.write(DATA))
         async with asyncio.timeout(5):
             while managers.holders() != ["m0", "m1"]:
                 await asyncio.sleep(0.005)
-            managers.stores["m1"].remove(NAME)
+            later = managers.stores["m0"].add(lambda file: file.write(b"referenced later")).digest
+            row = managers.specs[later] = spec_mounting(later)
             for listener in managers.listeners:
                 listener(Changes(index=1, now=0, puts=(row,)))  # as after an installed snapshot
-            while managers.holders() != ["m0", "m1"]:
+            while not managers.stores["m1"].has(later):
                 await asyncio.sleep(0.005)
         life.cancel()
 
