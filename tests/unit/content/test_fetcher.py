@@ -12,6 +12,7 @@ import pytest
 from stackd.base.errors import Unavailable
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
+from stackd.simulation.loop import run
 
 DATA = b"0123456789" * 10
 NAME = hashlib.sha256(DATA).hexdigest()
@@ -61,15 +62,23 @@ def test_content_fetcher_raises_unavailable_when_a_download_makes_no_progress(tm
     assert source.requested_offsets == [0]
 
 
-def test_content_fetcher_shares_one_download_even_if_the_first_caller_is_cancelled(tmp_path: Path) -> None:
+def test_content_fetcher_shares_one_download_even_if_the_first_caller_is_cancelled(tmp_path, monkeypatch):
+    """Virtual time ensures that all callers arrive, and the first is cancelled, during the download."""
     source = FlakySource(breaks_after=9)
+
+    async def slow_disk_call(function, *arguments):
+        await asyncio.sleep(1)
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", slow_disk_call)
 
     async def scenario() -> None:
         fetcher = ContentFetcher(ContentStore(tmp_path), source.fetch)
         first, *others = [asyncio.create_task(fetcher.ensure_local(NAME)) for _ in range(5)]
-        await asyncio.sleep(0)
+        await asyncio.sleep(2.5)
+        assert 0 < fetcher.store.received_bytes(NAME) < len(DATA)
         first.cancel()
         assert {path.read_bytes() for path in await asyncio.gather(*others)} == {DATA}
 
-    asyncio.run(scenario())
+    run(scenario())
     assert source.requested_offsets == [0]
