@@ -169,7 +169,8 @@ def test_wal_truncates_a_torn_write_in_preallocated_space() -> None:
     disk = a_disk_with_batches([an_entry(1, b"kept")], [an_entry(2, b"torn"), an_entry(3, b"torn")])
     at = max(n for n, one in enumerate(disk.journal) if one.step is Step.WRITE)
     last = disk.journal[at]
-    for torn in range(len(last.data)):
+    complete_at = len(last.data.rstrip(b"\0"))  # an encrypted record may end in zeros, which the space already holds
+    for torn in range(complete_at):
         crashed = MemoryDisk.after_crash(disk.journal[: at + 1], Crash(torn=torn))
         assert len(crashed.read(last_segment(disk))) == len(disk.read(last_segment(disk))) > last.offset + len(last.data)
         log = open_log(crashed)
