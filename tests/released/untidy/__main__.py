@@ -14,7 +14,7 @@ OBSERVE = "tests.released.untidy.observe"
 OLDEST_LEVEL = 7
 """The feature level of version 1.1. Earlier ones have neither Compose's dialect nor `stackd restart`."""
 
-DEFAULTS_LEVELS = {"1.2": 8}
+DEFAULTS_LEVELS = {"1.2": 8, "1.3": 9}
 """The feature level of the first release that knows each `defaults` line."""
 
 
