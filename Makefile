@@ -143,13 +143,13 @@ age: $(STAMP)    ## DAYS=1095: simulate years of use, and check that nothing kee
 	$(BIN)/python -m tests.age --days $(or $(DAYS),1095) --seed $(or $(SEED),1)
 
 soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
-	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
+	$(BIN)/python -m tests.support.simulator --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
 
 soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
 	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
 
 commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
-	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
+	$(BIN)/python -m tests.support.simulator.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
 
 fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers
 	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)

@@ -27,11 +27,11 @@ from stackd.engine.state.model import Node
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
 from stackd.manager.dispatcher.dispatcher import Dispatcher
-from stackd.simulation.loop import VirtualClock, run
-from stackd.simulation.wire import Wire
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import LiveManager
 from tests.support.builders.spec import as_yaml, load
+from tests.support.simulator.loop import VirtualClock, run
+from tests.support.simulator.wire import Wire
 
 FEW, MANY = 10, 100
 SERVICES_PER_NODE = REPLICAS = 10

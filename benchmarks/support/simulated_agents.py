@@ -30,8 +30,8 @@ from stackd.daemon.clock import SystemClock
 from stackd.engine.state.values import NodeCertificate
 from stackd.security.identity import NodeKey, read_certificate
 from stackd.security.tokens import JoinToken
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.host import FakeHost
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.host import FakeHost
 
 MAX_CONCURRENT_JOINS = 8
 """Maximum number of concurrent joins. The manager's handshakes and signing are the bottleneck, so more would only queue."""

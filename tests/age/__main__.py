@@ -6,10 +6,10 @@ import logging
 import sys
 import time
 
-from stackd.simulation.loop import run
 from tests.age.census import TOTALS, growing, measure
 from tests.age.life import Life
 from tests.age.world import AgeingWorld
+from tests.support.simulator.loop import run
 
 SAMPLES = 12
 MIN_DAYS_TO_JUDGE = 730

@@ -7,7 +7,6 @@ from functools import cache
 
 from stackd.base.records import encode
 
-_STAND_INS = ("stackd.simulation", "stackd.raft.ensemble")
 TOTALS = STATE, MEMORY, SNAPSHOTS = "state: kB", "memory: 1000 blocks", "disk: snapshots"
 
 TOLERANCE, SLACK = 0.02, 10
@@ -36,7 +35,7 @@ def measure(world):
     found["disk: task files"] = len(world.host.states.load())
     for one in gc.get_objects():
         kind = type(one)
-        if str(kind.__module__).startswith("stackd.") and not kind.__module__.startswith(_STAND_INS):
+        if str(kind.__module__).startswith("stackd."):
             for name in (*getattr(one, "__dict__", ()), *getattr(kind, "__slots__", ())):
                 if isinstance(value := getattr(one, name, None), dict | list | set | deque):
                     found[f"memory: {kind.__name__}.{name}"] += len(value)

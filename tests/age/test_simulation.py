@@ -1,9 +1,9 @@
 """A short run of the simulated years, and the verdict on growth."""
 
-from stackd.simulation.loop import run
 from tests.age.census import MEMORY, growing
 from tests.age.life import Life
 from tests.age.world import AgeingWorld
+from tests.support.simulator.loop import run
 
 
 def test_every_stack_deploys_rolls_back_and_restores_after_a_day():

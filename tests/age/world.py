@@ -17,14 +17,14 @@ from stackd.gitops.reader import StackReader
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.surveys import TargetSurveyor
-from stackd.simulation.host import behaviour_of
-from stackd.simulation.loop import VirtualClock
 from tests.explore import virtual_cli
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.shapes import Shape
 from tests.explore.simulated import MemoryRepository, SimulatedWorld
 from tests.explore.world import Command
 from tests.support.builders.planned_source import text_tree
+from tests.support.simulator.host import behaviour_of
+from tests.support.simulator.loop import VirtualClock
 
 _UNCACHED_STREAMS = {
     "click.utils._default_text_stdout": lambda: sys.stdout,

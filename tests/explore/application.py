@@ -7,11 +7,11 @@ from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.traffic import takes_traffic
 from stackd.manager.networks.endpoints import memberships
 from stackd.manager.networks.node_updates import NetworkDirectory
-from stackd.simulation.host import ImageBehaviour
 from tests.explore.application_stack import DATABASE_PORT, PROXY_PORT
 from tests.explore.operations import NO_TIMEOUT, accepted, commit, operation
 from tests.explore.shapes import DEFAULT_MONITOR_SECONDS, STACK, Build
 from tests.explore.simulated import SimulatedWorld, _parse_image
+from tests.support.simulator.host import ImageBehaviour
 
 LOAD_SECONDS = DEFAULT_MONITOR_SECONDS + 2
 """The time for which web and the database load. A crashing build exits then, so only its silence shows that it isn't ready."""

@@ -12,11 +12,11 @@ from stackd.backup.repository import Repository
 from stackd.base.errors import Refused
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.simulation.executor import FakeController
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.operations import NO_TIMEOUT, NotApplicable, accepted, operation
 from tests.explore.shapes import STACK, WEB
 from tests.explore.simulated import SimulatedWorld
+from tests.support.simulator.executor import FakeController
 
 MEMBER_OPERATIONS = {
     *("good", "crash", "sick", "stack-rollback", "drain", "drain-each", "lose-node", "kill-task", "new-leader"),

@@ -93,7 +93,7 @@ class PathWorld(SimulatedWorld):
 
     @asynccontextmanager
     async def running(self):
-        with mock.patch("stackd.simulation.node.Agent", self._probing_agent):
+        with mock.patch("tests.support.simulator.node.Agent", self._probing_agent):
             async with super().running():
                 yield self
 

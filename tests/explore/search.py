@@ -10,7 +10,6 @@ from functools import partial
 from typing import NamedTuple
 from unittest import mock
 
-from stackd.simulation.loop import VirtualLoop
 from tests.explore import rare_operations, release_operations  # noqa: F401  # they register operations
 from tests.explore.application import APPLICATION_OPERATIONS, ApplicationWorld
 from tests.explore.checks import CHECKS
@@ -25,6 +24,7 @@ from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, TWIN_SHAPES, shape_named
 from tests.explore.simulated import SimulatedWorld
+from tests.support.simulator.loop import VirtualLoop
 
 LONGEST_DELAY_SECONDS = 16
 

@@ -37,9 +37,6 @@ from stackd.manager.notify.pending import statuses_due, with_statuses
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.notify.commit_status import Outcome
-from stackd.simulation.cluster import PACE, SimulatedCluster
-from stackd.simulation.host import ImageBehaviour
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.build_recipe import built_name, is_built_name
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles
@@ -48,6 +45,9 @@ from tests.explore import virtual_cli
 from tests.explore.shapes import NEIGHBOUR, SOURCE, Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
 from tests.support.builders.planned_source import text_tree
+from tests.support.simulator.cluster import PACE, SimulatedCluster
+from tests.support.simulator.host import ImageBehaviour
+from tests.support.simulator.loop import VirtualClock
 
 _BUILDER = Principal(kind=PrincipalKind.NODE, name="builder")
 _USER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="operator"))

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from stackd.simulation.loop import run
 from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.simulator.loop import run
 
 PROGRAMS = {"web": Program(ports=(80,)), "postgres": Program(ports=(5432,)), "app": Program(), "migrate": Program()}
 

@@ -7,8 +7,8 @@ import pytest
 
 from stackd.engine.slots.request_waits import connections_wait
 from stackd.engine.state.traffic import takes_traffic
-from stackd.simulation.loop import run
 from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.simulator.loop import run
 
 LOAD_SECONDS = 15
 PROGRAMS = {

@@ -3,12 +3,12 @@
 import pytest
 
 from stackd.engine.state.data_identity import DataIdentity
-from stackd.simulation.host import FakeVolume
 from tests.explore.run import Step
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES
 from tests.explore.test_restores import User
 from tests.explore.world import NODES
+from tests.support.simulator.host import FakeVolume
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import pytest
 
 from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.state.traffic import takes_traffic
-from stackd.simulation.loop import run
 from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.simulator.loop import run
 
 LISTEN_SECONDS = 1
 STEP_SECONDS = 0.1

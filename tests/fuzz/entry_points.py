@@ -31,7 +31,6 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, Rejected, ReportTasks, UpdateNode
-from stackd.engine.check import check_state
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
@@ -39,7 +38,6 @@ from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager import views as manager_views
 from stackd.manager.core.reply import accepted
 from stackd.security.age import recipient_of
-from stackd.simulation.loop import run
 from stackd.spec.stack import NetworkSpec, Pool, StackSpec
 from stackd.spec.validation import VXLAN_OPTION
 from tests.fuzz.proxy_labels import DEFAULT_RULE, odd_labels
@@ -48,6 +46,8 @@ from tests.fuzz.values import odd_json, odd_record, odd_text
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, first
 from tests.support.builders.managed_cluster import RECOVERY_KEY, STAGING_KEY
 from tests.support.builders.spec import as_yaml, load
+from tests.support.simulator.loop import run
+from tests.support.state_checks import check_state
 
 CASES = 25
 """Number of cases in a round."""

@@ -8,7 +8,6 @@ from ruamel.yaml import YAML
 from stackd.base.errors import StackdError
 from stackd.cli.checkout import DigestOnlyStore, dotenv_variables
 from stackd.cli.image_edit.edit import ImageRequest, prepare_edit
-from stackd.engine.check import check_state
 from stackd.gitops.checkout_differences import with_differences
 from stackd.gitops.environment_claims import claims_in
 from stackd.gitops.mount_packing import MountPacker
@@ -23,6 +22,7 @@ from tests.fuzz.runner import INTERNAL_CODES, folder_with, refusing
 from tests.fuzz.values import odd_json, odd_source, odd_syntax
 from tests.support.builders.managed_cluster import play_managed
 from tests.support.builders.planned_source import text_tree
+from tests.support.state_checks import check_state
 from tests.unit.manager.sources.test_cluster_file import EVERYTHING, FILES
 
 _CLUSTER = YAML(typ="safe").load(EVERYTHING)

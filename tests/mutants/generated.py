@@ -201,7 +201,7 @@ def default_tests(mutant: Mutant) -> tuple[str, ...]:
 def _detect(project_copy: Path, tests: tuple[str, ...], seeds: int) -> str:
     if _fails(project_copy, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", "--hypothesis-profile=mutants", *tests):
         return "tests"
-    if _fails(project_copy, "-m", "stackd.simulation", "--count", str(seeds), "--processes", "1"):
+    if _fails(project_copy, "-m", "tests.support.simulator", "--count", str(seeds), "--processes", "1"):
         return "simulations"
     return ""
 

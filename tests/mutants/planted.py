@@ -214,7 +214,7 @@ BUGS = (
 def passes_unmodified(seed: int) -> bool:
     """Return True if the simulation passes without a planted bug. A seed that fails anyway cannot detect one."""
     logging.disable(logging.CRITICAL)
-    from stackd.simulation.history import play
+    from tests.support.simulator.history import play
 
     return not play(seed).error
 
@@ -233,8 +233,8 @@ def detect_bug(number: int, seeds: Sequence[int]) -> tuple[int, str]:
         with redirect_stdout(StringIO()):
             failed = pytest.main(["-q", "-x", "-p", "no:cacheprovider", *bug.found_by]) != 0
         return (0, "the listed tests fail") if failed else (-1, "")
-    from stackd.simulation.history import play, play_scenario
-    from stackd.simulation.scenarios import SCENARIOS
+    from tests.support.simulator.history import play, play_scenario
+    from tests.support.simulator.scenarios import SCENARIOS
 
     for played, seed in enumerate(seeds, start=1):
         if error := play(seed).error:

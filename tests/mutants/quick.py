@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pytest
 
-from stackd.simulation.history import play, play_scenario
-from stackd.simulation.scenarios import SCENARIOS
 from tests.mutants.planted import BUGS
+from tests.support.simulator.history import play, play_scenario
+from tests.support.simulator.scenarios import SCENARIOS
 
 QUICK = (Path(__file__).parents[1] / "quick.txt").read_text()
 

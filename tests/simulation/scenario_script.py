@@ -42,10 +42,10 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability
 from stackd.engine.state.view import View
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.loop import EPOCH, run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, RestartCondition, ServiceMode, ServiceSpec, UpdateOrder
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.loop import EPOCH, run
+from tests.support.simulator.stacks import a_service, a_stack
 
 SEED = 1
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from stackd.manager.notify import topics
-from stackd.simulation import health
-from stackd.simulation.alerts import simulate_alerts
-from stackd.simulation.cluster import Violation
-from stackd.simulation.loop import run
+from tests.support.simulator import health
+from tests.support.simulator.alerts import simulate_alerts
+from tests.support.simulator.cluster import Violation
+from tests.support.simulator.loop import run
 
 
 @pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 41))])

@@ -13,9 +13,9 @@ from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.values import SYSTEM, PathReport
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, NetworkAttachment, NetworkSpec, Placement, Route, UpdateOrder
 from tests.simulation.test_cluster_scenarios import play, service, until
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 def shop(image, order, *constraints):

@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from stackd.simulation.canaries import CanaryHistory
-from stackd.simulation.history import simulate
-from stackd.simulation.loop import run
+from tests.support.simulator.canaries import CanaryHistory
+from tests.support.simulator.history import simulate
+from tests.support.simulator.loop import run
 
 
 @pytest.mark.timeout(900)

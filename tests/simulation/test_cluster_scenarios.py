@@ -11,11 +11,11 @@ from stackd.engine.admit.inputs import Applied, RemoveStack, RollbackService, Sc
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.loop import run
-from stackd.simulation.node import SimulatedNode
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, UpdateOrder
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.loop import run
+from tests.support.simulator.node import SimulatedNode
+from tests.support.simulator.stacks import a_service, a_stack
 
 Scenario = Callable[[SimulatedCluster], Awaitable[None]]
 

@@ -1,14 +1,14 @@
 """Commits to one source under fault injection: the last commit runs, and the revision history is correct.
 
-`make commits` runs longer simulations. To reproduce a seed: `python -m stackd.simulation.commits --seed 1 --count 1`.
+`make commits` runs longer simulations. To reproduce a seed: `python -m tests.support.simulator.commits --seed 1 --count 1`.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from stackd.simulation.commits import KINDS, simulate_commits
-from stackd.simulation.loop import run
+from tests.support.simulator.commits import KINDS, simulate_commits
+from tests.support.simulator.loop import run
 
 SHORT = 60
 

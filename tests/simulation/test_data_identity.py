@@ -11,10 +11,6 @@ from stackd.engine.state.data_identity import DataIdentity
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.views.data_problems import data_problems
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.host import FakeHost, FakeVolume
-from stackd.simulation.loop import run
-from stackd.simulation.node import SimulatedNode
 from stackd.spec.stack import (
     ContainerSpec,
     Mount,
@@ -26,6 +22,10 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.host import FakeHost, FakeVolume
+from tests.support.simulator.loop import run
+from tests.support.simulator.node import SimulatedNode
 
 NAME = "shop_data"
 DATABASE = TaskSpec(container=ContainerSpec(image="db:1", mounts=(Mount(type=MountType.VOLUME, source=NAME, target="/data"),)))

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.loop import run
 from stackd.spec.stack import ServiceSettings, ServiceSpec, StackSpec, WhenLost
 from stackd.spec.stack.service import LogsAndCaches
 from tests.simulation.test_data_identity import problems, restart, running
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.loop import run
 from tests.unit.engine.test_disposable import CACHE, LOGS, NAMED_CACHE
 from tests.unit.engine.test_task_data import COMPOSE, FOLDER
 from tests.unit.engine.test_volumes import a_database

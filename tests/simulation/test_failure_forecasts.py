@@ -13,10 +13,10 @@ from stackd.engine.state.values import SYSTEM, Owner
 from stackd.manager.deploy.plan import PlanOptions, make_plan
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.deploy.staging import prepare
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, UpdateOrder
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 CRASHING = "img:exits-1-after-1s"
 

@@ -33,12 +33,12 @@ from stackd.gitops.reader import StackReader
 from stackd.gitops.runner import SourceRunner
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, NODE, at_once, play
 from tests.support.builders.planned_source import PlannedSource, text_tree
+from tests.support.simulator.loop import VirtualClock
 
 NAMES = "abcde"
 USER = ANN.principal

@@ -12,9 +12,9 @@ from stackd.engine.admit.inputs import Applied, RemoveStack, ScaleService
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.raft.consensus import NotLeader
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 def running_tasks(cluster: SimulatedCluster) -> list[tuple[int, str]]:

@@ -1,17 +1,17 @@
 """Random simulation runs, which must converge once the faults end, and scripted scenarios for rare corner cases.
 
 Each seed is one run, and a failure names its seed. To reproduce it, use `pytest -k 'seed-17'`, or, with the log, `python -m
-stackd.simulation --seed 17 --count 1`.
+tests.support.simulator --seed 17 --count 1`.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from stackd.simulation.coverage import format_table, missing_events
-from stackd.simulation.history import CHANGES, FAULTS, RunResult
-from stackd.simulation.scenarios import SCENARIOS
-from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
+from tests.support.simulator.coverage import format_table, missing_events
+from tests.support.simulator.history import CHANGES, FAULTS, RunResult
+from tests.support.simulator.scenarios import SCENARIOS
+from tests.support.simulator.soak import load_required_coverage, run_all, total_coverage
 
 REGRESSION_SEEDS = (
     *(110, 249, 379, 458, 773, 1347, 2016, 2209, 2521, 2663, 3019, 3573, 3586, 3812),

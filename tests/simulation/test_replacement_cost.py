@@ -5,7 +5,7 @@ from __future__ import annotations
 import cProfile
 
 from benchmarks.scale import large_cluster
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 
 def network_calls_of_replacements(nodes: int, monkeypatch) -> int:

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from stackd.engine.admit.commands import runs
-from stackd.simulation.cluster import Violation
-from stackd.simulation.loop import run
-from stackd.simulation.schedules import simulate_schedules
+from tests.support.simulator.cluster import Violation
+from tests.support.simulator.loop import run
+from tests.support.simulator.schedules import simulate_schedules
 
 
 @pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 101))])

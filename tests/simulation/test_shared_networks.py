@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Dependency, Mount, MountType, Placement, UpdateOrder
 from tests.simulation.test_cluster_scenarios import host_of, play, rollout, running, service, until
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 def home(vpn="img:v1", app="img:v1", *, order=UpdateOrder.STOP_FIRST, mounts=(), **options):

@@ -14,11 +14,11 @@ from stackd.backup.repository import Repository
 from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
-from stackd.simulation.host import CAPACITY, FakeVolume
 from tests.explore.operations import REFUSALS, NotApplicable, install, operation
 from tests.explore.shapes import FOLDER, STACK
 from tests.explore.world import NODES
 from tests.support.builders.managed_cluster import RECOVERY_KEY
+from tests.support.simulator.host import CAPACITY, FakeVolume
 
 BACKUP_SECONDS = 85
 """The time within which a scheduled backup has been made."""

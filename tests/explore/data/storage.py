@@ -12,8 +12,8 @@ from stackd.agent.options import HostOptions
 from stackd.backup.restic import SnapshotResult
 from stackd.backup.restic_errors import failure
 from stackd.backup.snapshots import Snapshot
-from stackd.simulation.host import FakeVolume
-from stackd.simulation.loop import VirtualClock
+from tests.support.simulator.host import FakeVolume
+from tests.support.simulator.loop import VirtualClock
 
 COPY_SECONDS = 1.5
 """The time to read or write a volume, so that a move is still under way when the next operation starts."""
@@ -40,8 +40,8 @@ class MemoryTarget:
     def replacements(self):
         """Return the names to patch, so that agents use this target and the simulated disks."""
         return {
-            "stackd.simulation.node.Agent": partial(Agent, host=HostOptions(cache=Path("unused"))),
-            "stackd.simulation.executor.FakeVolumes.volume_folder": _volume_folder,
+            "tests.support.simulator.node.Agent": partial(Agent, host=HostOptions(cache=Path("unused"))),
+            "tests.support.simulator.executor.FakeVolumes.volume_folder": _volume_folder,
             "stackd.agent.node_describer.is_installed": lambda: True,
             "stackd.agent.volumes.requests.Restic": lambda *_: nullcontext(self),
             "stackd.agent.volumes.requests.time": SimpleNamespace(time_ns=self._clock.now),

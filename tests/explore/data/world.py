@@ -17,13 +17,13 @@ from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
 from stackd.manager.volumes.surveys import TargetSurveyor
-from stackd.raft.ensemble import Ensemble
-from stackd.simulation.cluster import PACE
-from stackd.simulation.host import MemoryTaskStates
 from tests.explore.data.storage import MemoryTarget
 from tests.explore.shapes import STACK, WEB
 from tests.explore.simulated import SimulatedWorld
 from tests.support.builders.managed_cluster import RECOVERY_KEY
+from tests.support.raft.ensemble import Ensemble
+from tests.support.simulator.cluster import PACE
+from tests.support.simulator.host import MemoryTaskStates
 
 VOLUME = "app_data"
 

@@ -29,8 +29,8 @@ from stackd.backup.snapshots import restorable_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.ids import TaskId
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.host import MemoryTaskStates
-from stackd.simulation.loop import run as in_virtual_time
+from tests.support.simulator.host import MemoryTaskStates
+from tests.support.simulator.loop import run as in_virtual_time
 
 pytestmark = pytest.mark.needs("restic")
 

@@ -22,10 +22,10 @@ from stackd.engine.admit.inputs import CreateAuthority, PutUser, RaiseLevel, Rem
 from stackd.engine.state.values import SYSTEM, Role, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.clients.browser import Browser
 from tests.support.hosts.node import free_port
+from tests.support.simulator.stacks import a_service, a_stack
 
 SECONDS = 20
 HERE = "127.0.0.1"

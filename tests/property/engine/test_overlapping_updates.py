@@ -1,6 +1,6 @@
 """Property tests of a new spec submitted during an update, with any mix of old and new tasks.
 
-`ToyCluster` checks every step against the invariants of `engine/check`, including the update's parallelism, and checks that a
+`ToyCluster` checks every step with `tests/support/state_checks`, including the update's parallelism, and checks that a
 full pass adds nothing to a partial one.
 """
 

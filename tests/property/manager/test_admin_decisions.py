@@ -19,12 +19,12 @@ from stackd.engine.admit import inputs
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.images.logins import RegistryLogin
 from stackd.manager.sources.cluster_file.drift import drift_watch
-from stackd.simulation.loop import run
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.live_manager import NODE, LiveManager
 from tests.support.builders.managed_cluster import ADMIN, RECOVERY_KEY, ManagedCluster, sealed
 from tests.support.raft.memory_consensus import MemoryLog
+from tests.support.simulator.loop import run
 
 WORDS, ROLES, LISTED = ("one", "two", "three"), (None, "viewer", "deployer", "admin"), (False, True)
 FACTS = {

@@ -19,10 +19,10 @@ from stackd.cli.stack_selection import StackSelection
 from stackd.manager.notify.plan_report import comment_text, error_report, plan_report
 from stackd.manager.notify.sender import NotificationSender
 from stackd.notify.message import document
-from stackd.simulation.loop import VirtualClock
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import VirtualClock
 
 USES = {
     "environment": [{"A": "${PW}"}, ["PW"], {"URL": "postgres://app:${PW}@db/app"}],

@@ -28,9 +28,8 @@ from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.host import Container, FakeHost
 from tests.explore import virtual_cli
+from tests.released.untidy.simulator import PACKAGE, Container, FakeHost, SimulatedCluster
 
 STACK = "shop"
 
@@ -81,7 +80,7 @@ class ProgramCluster:
     async def running(self):
         self.now = asyncio.get_running_loop().time
         replacements = virtual_cli.REPLACEMENTS | {
-            "stackd.simulation.executor.FakeController.listeners": lambda task, _pid: self._sockets(task._context.id),
+            f"{PACKAGE}.executor.FakeController.listeners": lambda task, _pid: self._sockets(task._context.id),
             "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
             "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
             "asyncio.to_thread": _call_directly,

@@ -6,9 +6,9 @@ import logging
 import sys
 from collections import Counter
 
-from stackd.simulation.loop import run
 from tests.released.untidy.cluster import STACK, Program, ProgramCluster
 from tests.released.untidy.compare import STACKS, STEPS, Result
+from tests.released.untidy.simulator import run
 
 PROGRAMS = {
     "web": Program(ports=(80,)),

@@ -2,10 +2,10 @@
 
 import pytest
 
-from stackd.simulation.loop import run
 from tests.released.releases import RELEASES
 from tests.released.untidy.compare import STACKS, STEPS, WRONG_RESULTS, Result, WrongResult, find_faults, find_regressions
 from tests.released.untidy.observe import observe
+from tests.support.simulator.loop import run
 
 GOOD = Result(0, 10, {})
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.simulation import cluster, history
-from stackd.simulation.loop import run
 from tests.support.raft.node_ensemble import NodeEnsemble
+from tests.support.simulator import cluster, history
+from tests.support.simulator.loop import run
 
 CHANGES = 60
 FAULTS = 12

@@ -28,11 +28,11 @@ from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.loop import VirtualClock
 
 NODE = NodeId("n1")
 HEARTBEAT = Duration(5 * SECOND)

@@ -17,12 +17,12 @@ from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.live_manager import NODE, LiveManager, at_once
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 class Repository:

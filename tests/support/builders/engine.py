@@ -32,7 +32,6 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
-from stackd.engine.check import check_state, check_transition
 from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
@@ -54,6 +53,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
+from tests.support.state_checks import check_state, check_transition
 
 TEST_USER = Principal(kind=PrincipalKind.LOCAL_USER, name="somebody")
 START = Instant(1_700_000_000 * SECOND)

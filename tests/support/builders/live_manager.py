@@ -41,10 +41,10 @@ from stackd.manager.dispatcher.exec_streams import ExecStreams
 from stackd.manager.dispatcher.local_images import LocalCopies, copies_of
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.security.keys import KEY_BYTES, RootKey
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import CONTAINER, Resources, StackSpec
 from tests.support.builders.engine import a_node
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
+from tests.support.simulator.loop import VirtualClock, run
 
 T = TypeVar("T")
 

@@ -25,10 +25,10 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.sources.promotion import PromotedCommits
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.files import Packed
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.live_manager import at_once
+from tests.support.simulator.loop import VirtualClock
 
 MESSAGE = "COMMIT_EDITMSG"
 """A commit that changes only this file counts as empty."""

@@ -15,11 +15,11 @@ from stackd.agent.tasks.state_store import StoredTask
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import TaskSpec
 from tests.support.builders.agent import a_host, a_spec, a_status, an_assignment, desiring, until
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.loop import VirtualClock, run
 
 
 class RunnerHarness:

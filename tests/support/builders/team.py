@@ -13,11 +13,11 @@ from stackd.gitops.runner import SourceRunner
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.commit_results import CommitHandlers
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.loop import VirtualClock
 from tests.explore import virtual_cli
 from tests.explore.world import Command
 from tests.support.builders.live_manager import ANN, at_once
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import VirtualClock
 from tests.unit.manager.auth.test_stack_limits import CI
 
 

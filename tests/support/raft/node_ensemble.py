@@ -1,4 +1,4 @@
-"""A drop-in replacement for the `stackd.raft.ensemble.Ensemble` model that runs a real `Node` for each member.
+"""A drop-in replacement for the `tests.support.raft.ensemble.Ensemble` model that runs a real `Node` for each member.
 
 The nodes run on the simulation's event loop in virtual time, and messages arrive instantly and in order. Partitions, full disks
 and leadership changes affect them as they would real members. Half of all crashes are power failures, which lose unsynced data.
@@ -14,7 +14,6 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import pairs
 from stackd.raft.channel import Broadcast, Channel
 from stackd.raft.consensus import InstalledSnapshot, Leadership, SnapshotView
-from stackd.raft.ensemble import EnsembleTiming
 from stackd.raft.entry import Entry, StorageFailed
 from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
@@ -24,6 +23,7 @@ from stackd.raft.settings import Settings
 from stackd.raft.ticket import Ticket
 from stackd.raft.wal import WriteAheadLog
 from tests.support.builders.raft import SEALER
+from tests.support.raft.ensemble import EnsembleTiming
 from tests.support.raft.memory_disk import MemoryDisk
 
 CLUSTER = "simulated"

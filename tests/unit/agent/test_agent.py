@@ -15,8 +15,6 @@ from stackd.api.rpc.stream import StreamClosed
 from stackd.base.ids import TaskId
 from stackd.base.time import Duration, Instant, seconds
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import (
     NODE,
     ScriptedManager,
@@ -28,6 +26,8 @@ from tests.support.builders.agent import (
     desiring,
     until,
 )
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.loop import VirtualClock, run
 
 T1 = TaskId("t1")
 

@@ -14,7 +14,7 @@ from stackd.agent.executor.image_cache import PRESSURE_UNUSED_SECONDS, UNUSED_SE
 from stackd.agent.executor.storage import measure_directory
 from stackd.base.errors import StackdError
 from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 
 def test_each_file_system_is_measured_once_and_missing_directories_are_skipped(tmp_path: Path) -> None:

@@ -12,9 +12,9 @@ from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello, 
 from stackd.api.rpc.stream import Stream, memory_pair
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.values import NodeCertificate, Role
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import NODE, a_host
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.loop import VirtualClock, run
 
 FIRST = NodeCertificate(role=Role.WORKER, issuer="k1", until=Instant(1))
 SECOND_ONE = NodeCertificate(role=Role.MANAGER, issuer="k1", until=Instant(2))

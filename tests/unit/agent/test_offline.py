@@ -21,8 +21,6 @@ from stackd.engine.state.task_state import TaskState
 from stackd.ingress.desired_state import NO_INGRESS, HostCertificate, IngressRoute, NodeIngress
 from stackd.net.probes.paths import ProbePeers
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts, without_hosts
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.routing.rules import BasicAuth, Rules
 from stackd.spec.stack import (
     ContainerSpec,
@@ -35,6 +33,8 @@ from stackd.spec.stack import (
     WhenLost,
 )
 from tests.support.builders.agent import NODE, a_host, an_assignment, assignments
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.loop import VirtualClock, run
 
 CRASHING = TaskSpec(container=ContainerSpec(image="img:exits-3-after-2s"), restart=RestartPolicy(max_attempts=3))
 

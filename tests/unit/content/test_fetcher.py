@@ -12,7 +12,7 @@ import pytest
 from stackd.base.errors import Unavailable
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 DATA = b"0123456789" * 10
 NAME = hashlib.sha256(DATA).hexdigest()

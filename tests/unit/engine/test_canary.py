@@ -15,7 +15,6 @@ from stackd.engine.admit.inputs import (
     StageContent,
     UpdateNode,
 )
-from stackd.engine.check import check_transition
 from stackd.engine.failure_forecast import forecast_crash, working_tasks
 from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
@@ -27,6 +26,7 @@ from stackd.spec.canary import CanarySettings
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Placement, ServiceMode, UpdateConfig
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.state_checks import check_transition
 
 PASSED, UNJUDGED, FAILED = CanaryVerdict
 RESUME = PauseService(name="shop_web", principal=TEST_USER, resume=True)

@@ -8,13 +8,13 @@ import msgspec
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.records import encode
-from stackd.engine.check import check_state, check_transition
 from stackd.engine.state.model import Node, Task
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import Port, PublishMode, Resources, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.state_checks import check_state, check_transition
 
 
 def a_cluster(replicas: int = 2, **fields: Any) -> ToyCluster:

@@ -8,13 +8,13 @@ import msgspec
 
 from stackd.base.ids import TaskId
 from stackd.base.records import encode
-from stackd.engine.check import check_transition
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Dependency, ServiceMode
 from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
+from tests.support.state_checks import check_transition
 
 
 def findings(cluster: ToyCluster, *rows: Any) -> list[str]:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, RollbackService, ScaleService
-from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
 from stackd.engine.state.outcomes import CauseKind, OutcomeState
@@ -28,6 +27,7 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
+from tests.support.state_checks.outcomes import check_outcomes
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revision_results import states
 

@@ -14,8 +14,8 @@ from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.values import SkippedCommit, Wait, WaitReason
 from stackd.gitops.runner import SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.sources import MemoryCluster, a_snapshot, until
+from tests.support.simulator.loop import VirtualClock, run
 
 
 class ScriptedProvider:

@@ -41,14 +41,14 @@ from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.manager.dispatcher.feeds import IngressFeed
 from stackd.manager.ingress.host_plan import resolve_all
 from stackd.manager.leader import LeaderRole
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.proxy_labels import LabelRoutes
 from stackd.spec.stack import NetworkSpec, Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, first, play
 from tests.support.builders.manager import DispatcherHarness, a_hello, unseal
 from tests.support.builders.network import FRONT, a_spec_on
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 VIEW_FUNCTIONS = [
     function

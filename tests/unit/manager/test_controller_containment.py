@@ -21,13 +21,13 @@ from stackd.manager.jobs import scheduler
 from stackd.manager.notify import sender
 from stackd.manager.volumes import backup_scheduler
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.simulation.loop import VirtualClock, run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec, WhenLost
 from tests.support.builders.engine import settings
 from tests.support.builders.jobs import scheduled
 from tests.support.builders.live_manager import ANN, at_once, play
+from tests.support.simulator.loop import VirtualClock, run
+from tests.support.simulator.stacks import a_service, a_stack
 from tests.unit.manager.notify.test_sender import lose_node, play_with_targets
 from tests.unit.manager.usage import test_monitor
 from tests.unit.manager.volumes import test_auto_restore, test_backup_scheduler

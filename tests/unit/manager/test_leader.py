@@ -17,9 +17,9 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.controller import RETRY_SECONDS, Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.leader import NOT_LEADER, LeaderRole
-from stackd.raft.ensemble import Ensemble, EnsembleTiming
-from stackd.simulation.loop import EPOCH, VirtualClock, run
 from tests.support.builders.manager import NODE, a_hello, unseal
+from tests.support.raft.ensemble import Ensemble, EnsembleTiming
+from tests.support.simulator.loop import EPOCH, VirtualClock, run
 
 
 @dataclass

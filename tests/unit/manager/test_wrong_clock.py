@@ -20,12 +20,12 @@ from stackd.engine.state.values import SYSTEM
 from stackd.manager.cluster.clock_watch import clock_watch
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import CertificateReconciler
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import NODE, LiveManager, at_once
 from tests.support.raft.memory_consensus import MemoryLog
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 @asynccontextmanager

@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from stackd.raft.consensus import Consensus, Leadership, NotLeader, OutcomeUnknown
-from stackd.raft.ensemble import Ensemble, EnsembleMember, EnsembleTiming
-from stackd.simulation.loop import run
+from tests.support.raft.ensemble import Ensemble, EnsembleMember, EnsembleTiming
+from tests.support.simulator.loop import run
 from tests.unit.raft.consensus_contract import ConsensusContract, SingleMemberContract, content, next_role, take_entries
 
 TIMING = EnsembleTiming(commit_seconds=0.01, lag_seconds=(0.01, 0.2))

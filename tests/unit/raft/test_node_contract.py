@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from stackd.raft.consensus import Consensus
-from stackd.raft.ensemble import EnsembleTiming
-from stackd.simulation.loop import run
+from tests.support.raft.ensemble import EnsembleTiming
 from tests.support.raft.node_ensemble import NodeEnsemble, NodeMember
+from tests.support.simulator.loop import run
 from tests.unit.raft.consensus_contract import ConsensusContract, SingleMemberContract, next_term
 
 

@@ -17,13 +17,13 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Store, Transaction, encode_transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability
-from stackd.simulation.branches import BranchCoverage
-from stackd.simulation.checker import Checker, differing_tables, find_missed_work
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.coverage import CoverageRecorder, format_table, missing_events, required_events
-from stackd.simulation.history import play, simulate
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
+from tests.support.simulator.branches import BranchCoverage
+from tests.support.simulator.checker import Checker, differing_tables, find_missed_work
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.coverage import CoverageRecorder, format_table, missing_events, required_events
+from tests.support.simulator.history import play, simulate
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 SHOP = """
 def price(age):
@@ -192,5 +192,5 @@ def test_simulation_is_deterministic_for_a_seed() -> None:
 
 
 def test_failed_simulation_run_reports_its_seed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("stackd.simulation.cluster.find_convergence_gaps", lambda view, hosts: ["nothing is ever right"])
+    monkeypatch.setattr("tests.support.simulator.cluster.find_convergence_gaps", lambda view, hosts: ["nothing is ever right"])
     assert play(3).error == "Violation: seed 3: cluster did not converge: nothing is ever right"

@@ -10,11 +10,11 @@ import pytest
 
 from stackd.agent.executor.base import TaskContext, TaskExitedError
 from stackd.base.ids import ServiceId, TaskId
-from stackd.simulation.executor import FakeController, FakeExecutor
-from stackd.simulation.fencing import STOP_GRACE_SECONDS, FencingChecker
-from stackd.simulation.host import FakeHost, FencedSlot, ImageBehaviour
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import a_host, a_spec, an_assignment
+from tests.support.simulator.executor import FakeController, FakeExecutor
+from tests.support.simulator.fencing import STOP_GRACE_SECONDS, FencingChecker
+from tests.support.simulator.host import FakeHost, FencedSlot, ImageBehaviour
+from tests.support.simulator.loop import VirtualClock, run
 
 SLOT = FencedSlot(ServiceId("s1"), 1)
 

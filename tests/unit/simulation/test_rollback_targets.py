@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 
 from stackd.engine.state.values import RevisionState
-from stackd.simulation.rollback_targets import RollbackTargets
 from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.simulator.rollback_targets import RollbackTargets
 
 
 def test_release_may_converge_only_with_all_its_replicas():

@@ -6,9 +6,9 @@ import asyncio
 
 from stackd.engine.admit.inputs import DeployCommit, RemoveStack
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.loop import run
-from stackd.simulation.source import NAME, SimulatedSource
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.loop import run
+from tests.support.simulator.source import NAME, SimulatedSource
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name=NAME)
 PRUNE = DeployCommit(label="later", source=NAME, stacks=(), principal=SOURCE, prune=("infra",))

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from stackd.base.time import HOUR, seconds
-from stackd.simulation.loop import EPOCH, Deadlock, VirtualClock, run
+from tests.support.simulator.loop import EPOCH, Deadlock, VirtualClock, run
 
 
 def test_virtual_loop_skips_long_sleeps_and_fires_timers_in_order() -> None:

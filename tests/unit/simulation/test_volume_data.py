@@ -11,10 +11,10 @@ from stackd.base.ids import TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.store import Changes, Store
-from stackd.simulation.host import FakeHost, ImageBehaviour
-from stackd.simulation.loop import run
-from stackd.simulation.volume_data import VolumeDataChecker
 from tests.support.builders.engine import ToyCluster
+from tests.support.simulator.host import FakeHost, ImageBehaviour
+from tests.support.simulator.loop import run
+from tests.support.simulator.volume_data import VolumeDataChecker
 
 
 def make_hosts_and_checker() -> tuple[FakeHost, FakeHost, VolumeDataChecker]:

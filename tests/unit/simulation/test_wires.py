@@ -9,9 +9,9 @@ import pytest
 
 from stackd.api.agent.messages import Heartbeat
 from stackd.api.rpc.stream import StreamClosed
-from stackd.simulation.loop import run
-from stackd.simulation.wire import Wire
 from tests.support.contracts.stream_contract import Pair, StreamContract, closing
+from tests.support.simulator.loop import run
+from tests.support.simulator.wire import Wire
 
 
 class TestWire(StreamContract):

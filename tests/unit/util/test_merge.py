@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from stackd.simulation.loop import run
 from stackd.util.merge import BATCH_BYTES, BATCH_ITEMS, in_batches, merge_by_time
+from tests.support.simulator.loop import run
 
 
 class Streams:

@@ -11,8 +11,8 @@ from stackd.agent.executor.pull_policy import ImagePulls
 from stackd.base.errors import Retry, StackdError
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.rejected_login import RejectedLoginError
-from stackd.simulation.loop import run as in_virtual_time
 from stackd.spec.stack import ContainerSpec
+from tests.support.simulator.loop import run as in_virtual_time
 
 
 def attempts(error, seconds: int, login_at: float = 1e9) -> list[int]:

@@ -11,10 +11,10 @@ from stackd.base.time import SECOND
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.executor import FakeController
-from stackd.simulation.host import ImageBehaviour
 from stackd.spec.stack import ContainerSpec, Healthcheck, TaskSpec
 from tests.support.builders.task_runner import scenario, working
+from tests.support.simulator.executor import FakeController
+from tests.support.simulator.host import ImageBehaviour
 
 WEB = AwaitedPorts(ports=(80,))
 

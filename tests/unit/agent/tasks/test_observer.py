@@ -12,9 +12,9 @@ from stackd.agent.tasks.observer import REPORT_BURST
 from stackd.base.errors import TaskFault
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.executor import FakeController
 from stackd.spec.stack import ContainerSpec, Port, TaskSpec
 from tests.support.builders.task_runner import scenario, working
+from tests.support.simulator.executor import FakeController
 
 NEVER_HEALTHY = "img:starts-in-9999s"
 PUBLISHED = TaskSpec(container=ContainerSpec(image="img:v1"), ports=(Port(target=80, published=8080),))

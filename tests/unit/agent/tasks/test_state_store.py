@@ -12,8 +12,8 @@ from stackd.agent.tasks.state_store import FileTaskStateStore, StoredTask, TaskS
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.host import MemoryTaskStates
 from tests.support.builders.agent import a_spec, a_status, an_assignment
+from tests.support.simulator.host import MemoryTaskStates
 
 BOOT = "8a4f0ab2-33c1-4a0c-9d0e-1f0c86a3cb1e"
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from stackd.agent.usage.host import measure_host
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 
 def measure(proc, before, after):

@@ -12,8 +12,8 @@ import pytest
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
-from stackd.simulation.host import MemoryTaskStates
-from stackd.simulation.loop import run
+from tests.support.simulator.host import MemoryTaskStates
+from tests.support.simulator.loop import run
 
 T1 = TaskId("t1")
 

@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.agent import NODE, a_host, an_assignment, assignments, desiring, until
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.loop import VirtualClock, run
 
 MOUNTS = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
 DATABASE = TaskSpec(container=ContainerSpec(image="img:stops-in-5s", mounts=MOUNTS))

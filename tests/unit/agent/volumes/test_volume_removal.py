@@ -9,8 +9,8 @@ from stackd.agent.volumes.removal import remove_volumes
 from stackd.api.agent.messages import RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import TaskFault
-from stackd.simulation.loop import run
 from stackd.spec.stack import Mount, MountType
+from tests.support.simulator.loop import run
 
 
 class Disk:

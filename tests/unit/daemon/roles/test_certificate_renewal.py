@@ -24,7 +24,7 @@ from stackd.manager.auth.issuer import new_authority
 from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.keys import Purpose, RootKey
-from stackd.simulation.loop import EPOCH, VirtualClock, run
+from tests.support.simulator.loop import EPOCH, VirtualClock, run
 
 BEGIN = Instant(1_800_000_000 * SECOND)
 

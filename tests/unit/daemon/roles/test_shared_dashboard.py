@@ -24,8 +24,8 @@ from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Role, UserRole
 from stackd.http.messages import HttpError, Request, RequestHead
 from stackd.manager.auth.authorization import Authorizer
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import NODE, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 HOST = "ui.example.test"
 ROOT = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="root"))

@@ -16,9 +16,9 @@ from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, NotificationSettings, SourceKind
-from stackd.simulation.loop import VirtualClock
 from tests.support.builders.live_manager import NODE, LiveManager
 from tests.support.builders.sources import Repository, a_stack_file
+from tests.support.simulator.loop import VirtualClock
 
 pytestmark = pytest.mark.needs("git")
 

@@ -27,7 +27,7 @@ from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.auth.authorization import MAX_STREAMS_PER_USER, Authorizer
 from stackd.security.identity import CertificateInfo, Identity, NodeIdentity, UserIdentity, subject_of
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
 

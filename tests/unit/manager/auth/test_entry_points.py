@@ -38,12 +38,12 @@ from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import UserRole
 from stackd.http.messages import Hijack, Request, Response
 from stackd.manager.control import docker_api_writes
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.web.actions import ACTIONS, ActionParams, action_call
 from stackd.web.server import DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.fakes.docker_socket import FakeDockerEngine
 from tests.support.fakes.remote_users import RemoteUsers, with_users
+from tests.support.simulator.stacks import a_service, a_stack
 
 # TASK is a task that the Docker Engine doesn't have, EXEC an exec instance in it, and `there` a container of the Docker Engine.
 DOCKER = {

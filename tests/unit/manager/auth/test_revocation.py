@@ -19,12 +19,12 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Role, R
 from stackd.manager.auth.authorization import OLD_ROOT_GRACE, Authorizer
 from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import CertificateInfo, UserIdentity
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.web.logs import follow_logs
 from stackd.web.updates import follow_updates
 from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.remote_users import RemoteUsers, with_users
+from tests.support.simulator.stacks import a_service, a_stack
 from tests.unit.manager.auth.test_authorization import State, node
 
 NOW = Instant(1000 * DAY)

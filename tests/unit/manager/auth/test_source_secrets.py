@@ -17,10 +17,10 @@ from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, RemoveSta
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
-from stackd.simulation.loop import run
 from stackd.spec.stack import SecretSpec, StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import run
 from tests.unit.manager.auth.test_stack_limits import a_stack, docker, external
 
 DEPLOYER = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dev"), role=UserRole.DEPLOYER)

@@ -26,10 +26,10 @@ from stackd.engine.admit.inputs import PutUser, RaiseLevel, Rejected, RemoveUser
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
 from stackd.manager.images.push import ImagePushHandlers
-from stackd.simulation.loop import run
 from stackd.spec.stack import ExternalKind, NetworkSpec, SecretSpec, StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.builders.spec import as_yaml, load
+from tests.support.simulator.loop import run
 
 LIMIT = StackLimit(stacks=("shop", "shop-pr-*"), hosts=("*.pr.test",), allowed=("/srv/shop",))
 CI = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=LIMIT)

@@ -47,9 +47,9 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.manager.control.services import watch_pause_seconds
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Mount, MountType, StackSpec, UpdateOrder
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line, first, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 EVERYTHING = ListRequest()
 

@@ -12,8 +12,8 @@ import msgspec
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import EVENTS, NODES, SERVICES, STATUS, TASKS, Empty, EventsRequest, ListRequest, ScaleRequest
 from stackd.api.control.service import SCALE as SCALE_SERVICE
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 class DashboardClient:

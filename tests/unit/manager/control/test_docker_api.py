@@ -12,9 +12,9 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import RaiseLevel, StartOneOff, UpdateCluster
-from stackd.engine.check import check_state
 from stackd.spec.stack import ContainerSpec, LogDriver, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.state_checks import check_state
 
 SHOP = StackSpec(
     name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"), fence=True)),)

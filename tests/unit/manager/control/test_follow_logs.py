@@ -13,9 +13,9 @@ from stackd.base.errors import NotFound, Unavailable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.follow_logs import QUEUE_LIMIT, follow_logs
-from stackd.simulation.loop import run
 from tests.support.builders.live_manager import EndlessLogs, FakeAgentSession, a_log_line
 from tests.support.builders.manager import DispatcherHarness, a_task, a_task_status
+from tests.support.simulator.loop import run
 
 AWAY = Unavailable("manager.logs.unavailable", "the connection to the node was lost")
 

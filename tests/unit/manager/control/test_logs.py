@@ -12,9 +12,9 @@ from stackd.base.errors import Unavailable
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import Store
 from stackd.manager.control.logs import merge_logs
-from stackd.simulation.loop import run
 from tests.support.builders.live_manager import EndlessLogs, FakeAgentSession, a_log_line, first
 from tests.support.builders.manager import a_task
+from tests.support.simulator.loop import run
 
 VIEW = Store().view
 TASKS = [a_task("t1"), a_task("t2")]

@@ -25,7 +25,6 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import (
@@ -40,6 +39,7 @@ from stackd.spec.stack import (
     StackSpec,
 )
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 PASSWORD = b"correct horse battery staple"
 SITE = b"listen 80;"

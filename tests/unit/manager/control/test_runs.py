@@ -13,11 +13,11 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.deploy.environments import as_preview
-from stackd.simulation.loop import run
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line
 from tests.support.builders.spec import load, service_file
+from tests.support.simulator.loop import run
 
 
 def a_stack(when: str) -> StackSpec:

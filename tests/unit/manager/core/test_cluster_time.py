@@ -10,8 +10,8 @@ import pytest
 
 from stackd.base.time import HOUR, MINUTE, SECOND, Duration, Instant
 from stackd.manager.core.cluster_time import TOLERANCE, ClusterTime, is_fencing
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.simulator.loop import VirtualClock, run
 
 WEEK = 7 * 24 * HOUR
 

@@ -19,10 +19,10 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.manager import Manager, ManagerDeps
 from stackd.raft.consensus import Cluster, Member
 from stackd.security.keys import KEY_BYTES, RootKey
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.live_manager import LiveManager
 from tests.support.fakes.manager_cluster import MemoryKeyFile
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
+from tests.support.simulator.loop import VirtualClock, run
 
 
 class SingleMember(MemoryConsensus):

@@ -16,7 +16,6 @@ from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext
@@ -25,6 +24,7 @@ from stackd.spec.stack import StackSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import VirtualClock
 
 
 def a_stack(name="shop", service="db", volume="data", target="/data", image="postgres:15", options="{}"):

@@ -13,15 +13,15 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, HOUR
 from stackd.engine.admit.inputs import PutUser, RaiseLevel
-from stackd.engine.check import check_state
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager.ingress.resolve import RouteResolver
-from stackd.simulation.loop import run
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import app
 from tests.support.builders.spec import load
+from tests.support.simulator.loop import run
+from tests.support.state_checks import check_state
 
 WITH_DATA = app(more="volumes: ['data:/data']") + "volumes: {data: {}}\n"
 

@@ -12,10 +12,10 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.spec import load
+from tests.support.simulator.stacks import a_service, a_stack
 
 NOW = "2026-05-01T12:00:00Z"
 CONTENT = b"password: correct horse\nport: 5432\n"

@@ -19,10 +19,10 @@ from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import STAGE_ATTEMPTS, STAGE_BYTES, PreparedStacks, deploy, prepare, staging_inputs
 from stackd.raft.entry import MAX_ENTRY_BYTES
 from stackd.security.keys import KEY_BYTES, RootKey
-from stackd.simulation.loop import run
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import LiveManager, play
+from tests.support.simulator.loop import run
+from tests.support.simulator.stacks import a_service, a_stack
 
 KEY = RootKey(bytes(KEY_BYTES))
 SECRET = b"correct horse battery staple"

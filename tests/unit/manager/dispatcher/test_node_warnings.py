@@ -12,8 +12,8 @@ from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.values import NodeCondition
 from stackd.manager.dispatcher.reports import node_warning
-from stackd.simulation.loop import run
 from tests.support.builders.manager import DispatcherHarness, a_hello
+from tests.support.simulator.loop import run
 
 NOON = Instant(1_800_000_000 * SECOND)
 

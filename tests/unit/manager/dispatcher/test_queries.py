@@ -29,10 +29,10 @@ from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.values import NodeDescription
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import a_host, until
 from tests.support.builders.manager import NODE, DispatcherHarness
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.loop import VirtualClock, run
 
 
 @asynccontextmanager

@@ -34,7 +34,6 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ManagerStatus, NodeDescription, NodeState
 from stackd.manager.control.logs import read_task_log
 from stackd.raft.consensus import NotLeader
-from stackd.simulation.loop import run
 from stackd.spec.stack import Mount, MountType
 from tests.support.builders.manager import (
     NODE,
@@ -49,6 +48,7 @@ from tests.support.builders.manager import (
     a_task,
     a_task_status,
 )
+from tests.support.simulator.loop import run
 
 ROWS = (a_service(), a_spec_row(a_spec()), a_task(), a_task_status())
 

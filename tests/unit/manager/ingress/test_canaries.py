@@ -22,14 +22,14 @@ from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.services import service_view
 from stackd.manager.views.why import why_view
-from stackd.simulation.canaries import with_canary
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import play
 from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.builders.routes import RoutedCluster
+from tests.support.simulator.canaries import with_canary
+from tests.support.simulator.stacks import a_service, a_stack
 
 PASSED, UNJUDGED, FAILED = CanaryVerdict
 

@@ -24,10 +24,10 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.draining import DRAIN_TIMEOUT_SECONDS
-from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port
 from tests.support.builders.manager import NOW, DispatcherHarness, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.simulator.loop import run
 
 WORDS = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE)
 SPEC = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),))

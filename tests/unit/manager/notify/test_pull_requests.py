@@ -18,10 +18,10 @@ from stackd.manager.sources.handlers import seal_credentials
 from stackd.notify.commit_status import CommitStatus, Forge, Outcome, repository_api
 from stackd.notify.http_post import RateLimited
 from stackd.notify.pull_requests import ForgeClient
-from stackd.simulation.loop import VirtualClock
 from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.forge import TOKEN, forge_server
+from tests.support.simulator.loop import VirtualClock
 
 KINDS = ("github", "gitlab", "gitea")
 

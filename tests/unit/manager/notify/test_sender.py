@@ -24,12 +24,12 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.sender import NotificationSender
 from stackd.notify.http_post import PostRequest
 from stackd.notify.message import Notification
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.recording_http import recording_server
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 class Targets:

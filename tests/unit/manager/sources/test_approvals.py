@@ -14,10 +14,10 @@ from stackd.api.views import SourceView, rfc3339
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ScaleService
 from stackd.gitops.settings import read_settings
-from stackd.simulation.loop import EPOCH
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import EPOCH
 
 
 async def source_of(manager: LiveManager) -> SourceView:

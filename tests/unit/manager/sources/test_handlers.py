@@ -25,10 +25,10 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.manager.sources.handlers import unseal_credentials
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.pki.certificates import Authority
+from tests.support.simulator.stacks import a_service, a_stack
 
 OPS = PutSourceRequest(name="ops", new=True, git="https://git.test/ops.git", credentials=Credentials(token="t0k3n"))
 

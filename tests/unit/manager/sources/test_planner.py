@@ -10,9 +10,9 @@ from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.render.plan import plan_text
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.state.values import SYSTEM
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.stacks import a_service, a_stack
 
 THREE = {"blog.yaml": app(), "shop.yaml": app(), "wiki.yaml": app()}
 

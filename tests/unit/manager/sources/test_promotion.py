@@ -28,11 +28,11 @@ from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
 from stackd.ingress.traffic import STATUS_CLASSES, TrafficReport
 from stackd.manager.sources.promotion_watch import PromotionWatch
-from stackd.simulation.loop import VirtualClock, run
-from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.simulator.loop import VirtualClock, run
+from tests.support.simulator.stacks import a_service, a_stack
 
 TESTED, NEWER = (f"sha256:{digit * 64}" for digit in "12")
 

@@ -7,8 +7,8 @@ from stackd.api.agent.usage import HostUsageReport
 from stackd.base.errors import Unavailable
 from stackd.engine.state.node_features import LEVEL_9_SPECS
 from stackd.manager.usage.hosts import REUSE_SECONDS, HostUsage
-from stackd.simulation.loop import run
 from tests.support.builders.engine import ToyCluster
+from tests.support.simulator.loop import run
 
 
 def test_viewers_share_a_measurement_which_leaves_out_silent_and_older_nodes():

@@ -12,8 +12,8 @@ from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.usage.monitor import HISTORY_POINTS, INTERVAL_SECONDS, UsageMonitor
-from stackd.simulation.loop import run
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
+from tests.support.simulator.loop import run
 
 
 class Leader:

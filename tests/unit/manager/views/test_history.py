@@ -16,13 +16,13 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.values import SYSTEM, SkippedCommit
 from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.key_positions import KeyPosition
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.dependencies import deploy_with_migration
 from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 
 def with_environment(*variables: str) -> ServiceSpec:

@@ -21,11 +21,11 @@ from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.ingress import name_views
 from stackd.security import internal_ca
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import BackupSettings, FailureAction, Placement, Route, ServiceMode, ServiceSettings, UpdateConfig
 from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.stacks import a_service, a_stack
 
 DAY = 24 * HOUR
 

@@ -17,11 +17,11 @@ from stackd.engine.state.view import View
 from stackd.manager import views
 from stackd.manager.views.problems import by_urgency, service_problem
 from stackd.manager.views.stacks import stack_view
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
 from tests.support.builders.dependencies import deploy_with_migration
 from tests.support.builders.engine import BAD, CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
 

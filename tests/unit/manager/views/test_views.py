@@ -17,7 +17,6 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.manager import views
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.changes import as_json, changed_fields, file_key
 from stackd.spec.stack import (
     ContainerSpec,
@@ -33,6 +32,7 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 SECRET = b"correct horse battery staple"
 

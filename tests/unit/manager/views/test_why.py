@@ -15,10 +15,10 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views.placement import _REASONS
 from stackd.manager.views.why import why_view
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Port, PublishMode, Resources, ServiceMode
 from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.stacks import a_service, a_stack
 
 GPU = Placement(constraints=("node.labels.gpu == yes",))
 

@@ -17,9 +17,9 @@ from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, ReportNode
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import NodeState
 from stackd.manager.volumes.auto_restore import AutoRestorer, choose_restore_node, find_lost_volumes
-from stackd.simulation.loop import run
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
 from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
+from tests.support.simulator.loop import run
 
 
 def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True) -> ToyCluster:

@@ -28,10 +28,10 @@ from stackd.engine.state.values import SYSTEM
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.stack import BackupSettings, Keep, ServiceSettings, WhenLost
 from tests.support.builders.engine import ToyCluster, settings
 from tests.support.builders.live_manager import ANN
+from tests.support.simulator.loop import VirtualClock
 from tests.unit.engine.test_backup_records import a_database
 from tests.unit.manager.volumes.test_backup_handlers import NAS, SHOP, beside
 

@@ -19,7 +19,6 @@ from stackd.manager.volumes.backup_policy import backup_ages
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.surveys import TargetSurveyor
-from stackd.simulation.loop import VirtualClock
 from stackd.spec.stack import (
     BackupSettings,
     ContainerSpec,
@@ -32,6 +31,7 @@ from stackd.spec.stack import (
     TaskSpec,
 )
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.simulator.loop import VirtualClock
 
 MAKING_SECONDS = 600
 

@@ -10,7 +10,7 @@ from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup, prepare_parent_cgroup
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.oom_watch import OomWatch
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 
 def test_defaults_yield_to_the_services_own_settings():

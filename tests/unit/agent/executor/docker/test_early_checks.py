@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from stackd.agent.executor.docker.early_checks import LOOK_SECONDS, LOOKS_MAX, CheckPauses
-from stackd.simulation.loop import run
+from tests.support.simulator.loop import run
 
 
 def check_times(pause_seconds, listens_after, count):

@@ -1,6 +1,6 @@
 """Run the scripted scenarios and random simulation runs, and report failures and coverage.
 
-Example: `python -m stackd.simulation --seed 1 --count 1000`.
+Example: `python -m tests.support.simulator --seed 1 --count 1000`.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import subprocess
 import sys
 import time
 
-from stackd.simulation.coverage import format_table, missing_events
-from stackd.simulation.history import RunResult
-from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
+from tests.support.simulator.coverage import format_table, missing_events
+from tests.support.simulator.history import RunResult
+from tests.support.simulator.soak import load_required_coverage, run_all, total_coverage
 
 REPORT_SEEDS = 100
 """Number of random simulation runs (one per seed) between two progress lines."""
@@ -30,7 +30,8 @@ def main() -> int:
         if outcome.error:
             again = "--count 0" if outcome.corner else f"--seed {outcome.seed} --count 1"
             print(
-                f"FAILED {outcome.corner} {outcome.error}\n       to reproduce: python -m stackd.simulation {again}", flush=True
+                f"FAILED {outcome.corner} {outcome.error}\n       to reproduce: python -m tests.support.simulator {again}",
+                flush=True,
             )
         if (seen := len(_random_runs(results))) % REPORT_SEEDS == 0 and seen:
             print(f"{seen} seeds, {_count_failures(results)} failed, {time.monotonic() - started_at:.0f} s", flush=True)
@@ -44,7 +45,7 @@ def main() -> int:
 
 
 def _parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m stackd.simulation", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.support.simulator", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--count", type=int, default=1000, help="number of seeds to run")
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1)

@@ -47,9 +47,9 @@ from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
-from stackd.simulation.host import Container, FakeHost, FakeVolume, FencedSlot
 from stackd.spec.stack import ContainerSpec
 from stackd.util.retry import first_of
+from tests.support.simulator.host import Container, FakeHost, FakeVolume, FencedSlot
 
 FILE_SERVER = "/nfs/"
 """The path at which all simulated hosts mount the same files."""

@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 
-from stackd.simulation.coverage import Counts
-from stackd.simulation.history import RunResult, play, play_scenario, prepare_process, required_coverage
-from stackd.simulation.scenarios import SCENARIOS
+from tests.support.simulator.coverage import Counts
+from tests.support.simulator.history import RunResult, play, play_scenario, prepare_process, required_coverage
+from tests.support.simulator.scenarios import SCENARIOS
 
 CHUNK = 4
 """Number of seeds sent to a worker process at once."""

@@ -17,7 +17,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import TABLE_OF, View
-from stackd.simulation.host import Container, FakeHost
+from tests.support.simulator.host import Container, FakeHost
 
 WRITTEN_SECONDS = 1.0
 """Time after which a simulated task has written data to its volume, and the managers can have received its status."""

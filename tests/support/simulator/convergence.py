@@ -13,7 +13,7 @@ from stackd.engine.slots.health import service_health
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import NodeState, RevisionState
 from stackd.engine.state.view import View
-from stackd.simulation.host import FakeHost
+from tests.support.simulator.host import FakeHost
 
 
 def find_convergence_gaps(view: View, hosts: Mapping[NodeId, FakeHost]) -> list[str]:

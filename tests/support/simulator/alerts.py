@@ -23,11 +23,11 @@ from stackd.manager.notify.schedule import FLAPPING_DELAY_NS, WARNING_DELAY_NS
 from stackd.manager.notify.sender import NOTIFY_INTERVAL_SECONDS, NotificationSender
 from stackd.manager.views import status_view
 from stackd.notify.message import Notification
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.faults import FaultInjector
-from stackd.simulation.health import missing_tasks
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import ExternalKind, Placement, RestartCondition, StackSpec
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.faults import FaultInjector
+from tests.support.simulator.health import missing_tasks
+from tests.support.simulator.stacks import a_service, a_stack
 
 ROUNDS = 2
 FAULTS = 3

@@ -24,13 +24,13 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, Owner, RolloutState
 from stackd.manager.deploy.staging import prepare
-from stackd.simulation.cluster import Violation
-from stackd.simulation.deployment_scenarios import DEPLOYMENT_SCENARIOS
-from stackd.simulation.fencing import STOP_GRACE_SECONDS
-from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
-from stackd.simulation.stacks import a_service, a_stack
-from stackd.simulation.update_scenarios import UPDATE_SCENARIOS
 from stackd.spec.stack import FailureAction, Healthcheck, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
+from tests.support.simulator.cluster import Violation
+from tests.support.simulator.deployment_scenarios import DEPLOYMENT_SCENARIOS
+from tests.support.simulator.fencing import STOP_GRACE_SECONDS
+from tests.support.simulator.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
+from tests.support.simulator.stacks import a_service, a_stack
+from tests.support.simulator.update_scenarios import UPDATE_SCENARIOS
 
 Scenario = Callable[[ScenarioDriver], Awaitable[None]]
 

@@ -12,9 +12,6 @@ from typing import Any
 import msgspec
 
 from stackd.base.time import seconds
-from stackd.simulation.host import CAPACITY
-from stackd.simulation.node import SimulatedNode
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import (
     Dependency,
@@ -37,6 +34,9 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
+from tests.support.simulator.host import CAPACITY
+from tests.support.simulator.node import SimulatedNode
+from tests.support.simulator.stacks import a_service, a_stack
 
 GOOD_IMAGES = ("img:v1", "img:v2", "img:v3", "img:starts-in-3s", "img:pulls-in-10s", "img:stops-in-8s")
 BAD_IMAGES = ("img:missing", "img:fails-at-start", "img:exits-1-after-2s", "img:exits-0-after-4s")

@@ -13,8 +13,8 @@ from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
-from stackd.simulation.host import Container, FakeHost, FencedSlot
 from stackd.spec.stack import ServiceSettings, UpdateOrder
+from tests.support.simulator.host import Container, FakeHost, FencedSlot
 
 STOP_GRACE_SECONDS = 15.0
 """Time that a simulated host gets to stop a task that must never run twice, after its agent and Docker Engine are both back.

@@ -34,9 +34,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.values import SYSTEM, Availability, Owner
 from stackd.manager.deploy.staging import PreparedStacks, prepare
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.spec_generator import SpecGenerator, make_runnable
 from stackd.spec.stack import ServiceSpec, StackSpec
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.spec_generator import SpecGenerator, make_runnable
 
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
 

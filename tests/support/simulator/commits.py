@@ -1,6 +1,6 @@
 """Simulate a stream of git commits to one source under fault injection.
 
-Example: `python -m stackd.simulation.commits --seed 1`. Some commits cannot run, contain an invalid file, revert earlier
+Example: `python -m tests.support.simulator.commits --seed 1`. Some commits cannot run, contain an invalid file, revert earlier
 commits, need an approval that may never come, or are never polled. At the end the cluster must run exactly the last commit, and
 the revision history must be correct for every commit. Both are checked against the commits and the running tasks, independently
 of the engine.
@@ -34,10 +34,10 @@ from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.views.revisions import history
-from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
-from stackd.simulation.faults import FaultInjector
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.files import DictFiles
+from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
+from tests.support.simulator.faults import FaultInjector
+from tests.support.simulator.loop import VirtualClock, run
 
 NAME = "main"
 STACKS = ("shop", "blog", "wiki", "logs", "cron")
@@ -468,7 +468,7 @@ async def simulate_commits(seed: int, commits: int = COMMITS, *, reverts: bool =
 
 def main() -> int:
     """Run the commit simulation, and return exit status 1 if a seed failed."""
-    parser = argparse.ArgumentParser(prog="python -m stackd.simulation.commits", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.support.simulator.commits", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--count", type=int, default=10, help="number of seeds to run")
     parser.add_argument("--commits", type=int, default=COMMITS, help="number of commits per seed")

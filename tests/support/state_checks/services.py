@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.engine.check.canaries import check_canary
 from stackd.engine.orchestrate.deployed_jobs import is_winding_down
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
@@ -24,6 +23,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, UpdateOrder
+from tests.support.state_checks.canaries import check_canary
 
 
 def check_services(old: View, new: View) -> Iterator[str]:

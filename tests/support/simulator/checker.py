@@ -14,8 +14,6 @@ import msgspec
 
 from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
-from stackd.engine.check import check_state, check_transition
-from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
@@ -24,9 +22,11 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import Decision, step
-from stackd.simulation.health import HealthChecker
-from stackd.simulation.invariants import TemporalInvariants
-from stackd.simulation.rollback_targets import RollbackTargets
+from tests.support.simulator.health import HealthChecker
+from tests.support.simulator.invariants import TemporalInvariants
+from tests.support.simulator.rollback_targets import RollbackTargets
+from tests.support.state_checks import check_state, check_transition
+from tests.support.state_checks.outcomes import check_outcomes
 
 FULL_CHECK_ENTRIES = 4
 """Number of Raft log entries between two invariant checks of the whole simulated cluster state. In between, only the changed

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from stackd.engine.admit.inputs import PauseService, SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
-from stackd.simulation.cluster import Violation
-from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain
-from stackd.simulation.stacks import a_service
 from stackd.spec.stack import FailureAction, UpdateOrder
+from tests.support.simulator.cluster import Violation
+from tests.support.simulator.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain
+from tests.support.simulator.stacks import a_service
 
 
 async def release_crashes_after_its_monitor_period(driver: ScenarioDriver) -> None:

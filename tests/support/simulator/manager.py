@@ -23,10 +23,10 @@ from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
-from stackd.raft.ensemble import Ensemble, EnsembleMember
 from stackd.security.keys import RootKey
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.wire import Wire
+from tests.support.raft.ensemble import Ensemble, EnsembleMember
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.wire import Wire
 
 OnApplied = Callable[[Tables, Changes], None]
 OnDecision = Callable[[Decision], None]

@@ -14,11 +14,11 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs
 from stackd.engine.state.model import Node
-from stackd.simulation.executor import FakeExecutor
-from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.manager import SimulatedManager
-from stackd.simulation.wire import Latency, Wire
+from tests.support.simulator.executor import FakeExecutor
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.manager import SimulatedManager
+from tests.support.simulator.wire import Latency, Wire
 
 
 class _RedirectTrackingStream:

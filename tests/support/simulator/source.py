@@ -19,12 +19,12 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
-from stackd.simulation.loop import VirtualClock
-from stackd.simulation.spec_generator import GOOD_IMAGES, LAST_IMAGE
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
 from stackd.spec.source_map import SourceMap
+from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
+from tests.support.simulator.loop import VirtualClock
+from tests.support.simulator.spec_generator import GOOD_IMAGES, LAST_IMAGE
+from tests.support.simulator.stacks import a_service, a_stack
 
 NAME = "main"
 REPOSITORIES = ("here", "there")

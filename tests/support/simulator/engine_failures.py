@@ -12,7 +12,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.simulation.host import FakeHost
+from tests.support.simulator.host import FakeHost
 
 EVICTION_DEADLINE_SECONDS = 60.0
 """Deadline for evicting tasks after a Docker Engine failure, whatever other faults occur.

@@ -10,8 +10,6 @@ from collections.abc import Iterator
 
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, required_level
-from stackd.engine.check.allocation import check_allocation, check_placements
-from stackd.engine.check.services import check_services
 from stackd.engine.schedule.node_info import shared_listeners
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import update_config_of
@@ -23,6 +21,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, Availability, NodeState
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import UpdateOrder
+from tests.support.state_checks.allocation import check_allocation, check_placements
+from tests.support.state_checks.services import check_services
 
 
 def check_state(view: View) -> list[str]:

@@ -23,11 +23,11 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.faults import FaultInjector
-from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import RestartCondition, ServiceMode, ServiceSpec
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.faults import FaultInjector
+from tests.support.simulator.stacks import a_service, a_stack
 
 SPAN_SECONDS = 420.0
 FAULTS = 40

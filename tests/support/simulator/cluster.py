@@ -18,7 +18,6 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, new_id
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import ApplyStacks, Input, RaiseLevel, Reply
-from stackd.engine.check import check_state
 from stackd.engine.slots.manifest_retention import contents_of
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner
@@ -26,17 +25,18 @@ from stackd.engine.state.view import View
 from stackd.engine.step import Decision
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import deploy, prepare
-from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.security.keys import KEY_BYTES, RootKey
-from stackd.simulation.checker import Checker, differing_tables
-from stackd.simulation.convergence import find_convergence_gaps
-from stackd.simulation.engine_failures import EngineFailureChecker
-from stackd.simulation.fencing import FencingChecker
-from stackd.simulation.host import FakeHost
-from stackd.simulation.manager import SimulatedManager
-from stackd.simulation.node import SimulatedNode
-from stackd.simulation.volume_data import VolumeDataChecker
 from stackd.spec.stack import StackSpec
+from tests.support.raft.ensemble import Ensemble, EnsembleTiming
+from tests.support.simulator.checker import Checker, differing_tables
+from tests.support.simulator.convergence import find_convergence_gaps
+from tests.support.simulator.engine_failures import EngineFailureChecker
+from tests.support.simulator.fencing import FencingChecker
+from tests.support.simulator.host import FakeHost
+from tests.support.simulator.manager import SimulatedManager
+from tests.support.simulator.node import SimulatedNode
+from tests.support.simulator.volume_data import VolumeDataChecker
+from tests.support.state_checks import check_state
 
 T = TypeVar("T")
 

@@ -15,17 +15,17 @@ from stackd.engine.orchestrate import lifecycle
 from stackd.engine.slots import reaper
 from stackd.engine.update import rollout, rollout_messages, turns, updater
 from stackd.manager.core.cluster_time import SLOWEST
-from stackd.raft.ensemble import EnsembleTiming
-from stackd.simulation.branches import BranchCoverage
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.coverage import Counts, CoverageRecorder, required_events
-from stackd.simulation.faults import FaultInjector
-from stackd.simulation.loop import run
-from stackd.simulation.scenario_driver import ScenarioDriver
-from stackd.simulation.scenarios import GRAIN, NODES, SCENARIOS, SEED
-from stackd.simulation.source import KINDS, SimulatedSource
-from stackd.simulation.spec_generator import diversify_nodes
-from stackd.simulation.workload import Workload
+from tests.support.raft.ensemble import EnsembleTiming
+from tests.support.simulator.branches import BranchCoverage
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.coverage import Counts, CoverageRecorder, required_events
+from tests.support.simulator.faults import FaultInjector
+from tests.support.simulator.loop import run
+from tests.support.simulator.scenario_driver import ScenarioDriver
+from tests.support.simulator.scenarios import GRAIN, NODES, SCENARIOS, SEED
+from tests.support.simulator.source import KINDS, SimulatedSource
+from tests.support.simulator.spec_generator import diversify_nodes
+from tests.support.simulator.workload import Workload
 
 CHANGES = 500
 FAULTS = 20

@@ -12,10 +12,10 @@ from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.node import SimulatedNode
-from stackd.simulation.stacks import a_stack
 from stackd.spec.stack import ServiceSpec
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.node import SimulatedNode
+from tests.support.simulator.stacks import a_stack
 
 POLL_INTERVAL_SECONDS = 0.1
 """Interval at which a scenario polls a condition."""

@@ -20,12 +20,12 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import TrafficReport
-from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.faults import FaultInjector
-from stackd.simulation.scenario_driver import ScenarioDriver
-from stackd.simulation.stacks import a_service
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import FailureAction, ServiceSpec, UpdateOrder
+from tests.support.simulator.cluster import SimulatedCluster, Violation
+from tests.support.simulator.faults import FaultInjector
+from tests.support.simulator.scenario_driver import ScenarioDriver
+from tests.support.simulator.stacks import a_service
 
 ANSWERS_500 = "img:answers-500"
 BAD_IMAGES = (ANSWERS_500, ANSWERS_500, "img:missing", "img:fails-at-start")

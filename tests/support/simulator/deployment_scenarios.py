@@ -11,11 +11,11 @@ from stackd.engine.admit.inputs import PauseService, RemoveStack, ReportNode, Up
 from stackd.engine.state.model import ENTRY_LABEL, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
-from stackd.simulation.canaries import canary_waits_for_a_decision
-from stackd.simulation.cluster import Violation
-from stackd.simulation.scenario_driver import ScenarioDriver
-from stackd.simulation.stacks import a_service
 from stackd.spec.stack import RestartCondition, Route, ServiceMode, ServiceSpec, UpdateOrder
+from tests.support.simulator.canaries import canary_waits_for_a_decision
+from tests.support.simulator.cluster import Violation
+from tests.support.simulator.scenario_driver import ScenarioDriver
+from tests.support.simulator.stacks import a_service
 
 MIGRATED, HANGING = "exits-0-after-2s", "starts-in-900s"
 

@@ -13,10 +13,10 @@ import msgspec
 
 from stackd.base.time import Duration, seconds
 from stackd.engine.state.values import NodeDescription
-from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.manager import SimulatedManager
-from stackd.simulation.node import SimulatedNode
 from stackd.spec.stack import Resources
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.manager import SimulatedManager
+from tests.support.simulator.node import SimulatedNode
 
 SHORTEST_SECONDS = 0.1
 LONGEST_SECONDS = 40.0

@@ -1,0 +1,12 @@
+"""The simulator that fits the installed stackd. Releases up to 1.3 ship their own."""
+
+from importlib import import_module
+from importlib.util import find_spec
+
+PACKAGE = "stackd.simulation" if find_spec("stackd.simulation") else "tests.support.simulator"
+
+SimulatedCluster = import_module(f"{PACKAGE}.cluster").SimulatedCluster
+Container = import_module(f"{PACKAGE}.host").Container
+FakeHost = import_module(f"{PACKAGE}.host").FakeHost
+VirtualClock = import_module(f"{PACKAGE}.loop").VirtualClock
+run = import_module(f"{PACKAGE}.loop").run
