@@ -29,7 +29,7 @@ def inherited_failure(view: View, revision: Revision) -> Revision | None:
     if revision.covers_all_services:
         return None
     earlier = [row for row in view.revisions.values() if row.source == revision.source and row.created_at < revision.created_at]
-    converged = [revision, *(row for row in earlier if row.state is RevisionState.CONVERGED and not row.back_from)]
+    converged = [revision, *(row for row in earlier if row.state is RevisionState.CONVERGED and not row.kind.is_rollback)]
     for failed in earlier:
         name = failed_service_name(failed)
         definition = _definition_in(view, failed, name) if name else None

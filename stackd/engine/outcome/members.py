@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator, Set
 from itertools import compress, pairwise
 from typing import NamedTuple
 
-from stackd.base.ids import ManifestDigest
+from stackd.base.ids import ManifestDigest, RevisionId, ServiceId
+from stackd.base.time import Instant
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.definitions import has_definition
@@ -32,6 +33,46 @@ class Member(NamedTuple):
 
     service: Service | None
     membership: Membership
+
+
+class Scope(NamedTuple):
+    """The definitions that are judged together: those of a whole revision, or of one stack's release.
+
+    `id` is the revision's. `changed` has the stacks that a commit changed, or is None if all count as changed.
+    """
+
+    id: RevisionId
+    created_at: Instant
+    stacks: tuple[str, ...]
+    manifests: tuple[ManifestDigest, ...]
+    is_rollback: bool
+    services: tuple[ServiceId, ...] = ()
+    changed: tuple[str, ...] | None = None
+
+    @classmethod
+    def of_revision(cls, revision: Revision) -> Scope:
+        return cls(
+            id=revision.id,
+            created_at=revision.created_at,
+            stacks=revision.stacks,
+            manifests=revision.manifests,
+            is_rollback=revision.kind.is_rollback,
+            services=revision.services,
+            changed=revision.changed if revision.source else None,
+        )
+
+    @classmethod
+    def of_release(cls, view: View, release: Release) -> Scope:
+        is_rollback = bool(release.restores and release.label)
+        if revision := view.revisions.get(release.revision):
+            is_rollback = revision.kind.is_rollback
+        return cls(
+            id=release.revision,
+            created_at=release.created_at,
+            stacks=(release.stack,),
+            manifests=(release.manifest,) if release.manifest in view.manifests else (),
+            is_rollback=is_rollback,
+        )
 
 
 def judged_stacks(view: View, revision: Revision) -> set[str] | None:
@@ -62,39 +103,37 @@ def _file_owners(view: View, service: Service) -> set[str]:
     return configs | {secret.stack for one in container.secrets if (secret := view.secrets.get(one.source))}
 
 
-def members_of(view: View, revision: Revision, stacks: Set[str] | None = None) -> Iterator[Member]:
+def members_of(view: View, scope: Scope, stacks: Set[str] | None = None) -> Iterator[Member]:
     """Yield the services that a revision defines, or only those of `stacks` if given. A rollback does not cover the existing
     jobs, which it leaves unchanged.
     """
-    for service, wanted in _definitions(view, revision, stacks):
+    for service, wanted in _definitions(view, scope, stacks):
         if service is None or service.removing:
             yield Member(None, Membership.REPLACED)
-        elif revision.back_from and service.iteration and service.revision != revision.id:
+        elif scope.is_rollback and service.iteration and service.revision != scope.id:
             continue
         elif wanted is not None and has_definition(view, service, wanted):
             yield Member(service, Membership.DEFINED)
-        elif _is_undone(view, service, revision):
+        elif _is_undone(view, service, scope):
             yield Member(service, Membership.UNDONE)
-        elif wanted is not None or service.override or later_revision(view, service, revision) is not None:
+        elif wanted is not None or service.override or later_revision(view, service, scope) is not None:
             yield Member(service, Membership.REPLACED)
         else:
             yield Member(service, Membership.DEFINED)
 
 
-def _definitions(
-    view: View, revision: Revision, stacks: Set[str] | None
-) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
+def _definitions(view: View, scope: Scope, stacks: Set[str] | None) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
     """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
     revision changed and the other services of its stacks, each without a definition.
     """
-    digests: Iterable[ManifestDigest] = revision.manifests
+    digests: Iterable[ManifestDigest] = scope.manifests
     if stacks is not None:
-        digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
+        digests = compress(scope.manifests, map(stacks.__contains__, scope.stacks))  # both have the same order
     yield from _services_in(view, digests)
-    if not revision.manifests:
-        names = (name for name in revision.stacks if stacks is None or name in stacks)
+    if not scope.manifests:
+        names = (name for name in scope.stacks if stacks is None or name in stacks)
         present = [row.id for stack in names for row in view.services_of_stack(stack) if not row.removing]
-        rows = map(view.services.get, dict.fromkeys((*revision.services, *present)))
+        rows = map(view.services.get, dict.fromkeys((*scope.services, *present)))
         yield from ((row, None) for row in rows if row is None or stacks is None or row.stack in stacks)
 
 
@@ -113,13 +152,13 @@ def _is_as_defined(view: View, digest: ManifestDigest) -> bool:
     return all(row is not None and has_definition(view, row, wanted) for row, wanted in _services_in(view, (digest,)))
 
 
-def later_revision(view: View, service: Service, revision: Revision) -> Revision | None:
+def later_revision(view: View, service: Service, revision: Revision | Scope) -> Revision | None:
     """Return the revision that last changed a service, if it is newer than `revision`."""
     other = view.revisions.get(service.revision)
     return other if other is not None and other.id != revision.id and other.created_at >= revision.created_at else None
 
 
-def overtaking_release(view: View, stack: str, revision: Revision) -> Release | None:
+def overtaking_release(view: View, stack: str, revision: Revision | Scope) -> Release | None:
     """Return the release that has replaced a revision's own before that had a result, although it may change no service."""
     for release, later in pairwise(view.stored_releases(stack)):
         if release.revision == revision.id and release.state is RevisionState.SUPERSEDED:
@@ -127,11 +166,11 @@ def overtaking_release(view: View, stack: str, revision: Revision) -> Release | 
     return None
 
 
-def _is_undone(view: View, service: Service, revision: Revision) -> bool:
+def _is_undone(view: View, service: Service, scope: Scope) -> bool:
     rollback = current_rollback(view, service)
     if rollback is None or service.next is not None:
         return False
-    overtaking = overtaking_release(view, service.stack, revision)
+    overtaking = overtaking_release(view, service.stack, scope)
     if overtaking is not None and overtaking.created_at > rollback.started_at:
         return False
-    return rollback.started_at >= revision.created_at and later_revision(view, service, revision) is None
+    return rollback.started_at >= scope.created_at and later_revision(view, service, scope) is None

@@ -18,6 +18,7 @@ from stackd.engine.outcome.legacy_revisions import failed_service_name
 from stackd.engine.outcome.members import (
     Member,
     Membership,
+    Scope,
     judged_stacks,
     later_revision,
     members_of,
@@ -88,17 +89,17 @@ def combine(contributions: Iterable[Result]) -> Result:
     return min(contributions, key=order, default=_CONVERGED)
 
 
-def contribution(view: View, revision: Revision, member: Member) -> Result:
-    """Return what the outcome of one of its services means for a revision."""
+def contribution(view: View, scope: Scope, member: Member) -> Result:
+    """Return what the outcome of one of its services means for a revision or release."""
     if member.service is None or member.membership is Membership.REPLACED:
         return Result(Precedence.REPLACED)
-    outcome, is_own = outcome_of(view, member.service), member.service.revision == revision.id
+    outcome, is_own = outcome_of(view, member.service), member.service.revision == scope.id
     if member.membership is Membership.UNDONE and outcome.rollback is not None:
         return Result(Precedence.OWN_ROLLED_BACK if is_own else Precedence.OTHER_ROLLED_BACK, outcome.rollback)
     if outcome.state is OutcomeState.CONVERGED:
         return _CONVERGED
     if member.service.stop is not None and not is_own:
-        is_neighbour = revision.source and revision.changed is not None and member.service.stack not in revision.changed
+        is_neighbour = scope.changed is not None and member.service.stack not in scope.changed
         if outcome.has_converged or is_neighbour:
             return _CONVERGED  # a stopped service doesn't hold up the commits for others
     if outcome.state is OutcomeState.FAILED:
@@ -108,7 +109,11 @@ def contribution(view: View, revision: Revision, member: Member) -> Result:
 
 def scan_revision(view: View, revision: Revision, stacks: Set[str] | None = None) -> Result:
     """Combine the outcomes of all services of a revision, or of those in `stacks`."""
-    return combine(contribution(view, revision, one) for one in members_of(view, revision, stacks))
+    return _scan(view, Scope.of_revision(revision), stacks)
+
+
+def _scan(view: View, scope: Scope, stacks: Set[str] | None = None) -> Result:
+    return combine(contribution(view, scope, member) for member in members_of(view, scope, stacks))
 
 
 def revision_result(view: View, revision: Revision, stacks: Set[str] | None) -> Result:
@@ -146,19 +151,8 @@ def _has_all_outcomes(view: View) -> bool:
 
 
 def release_result(view: View, release: Release) -> Result:
-    """Judge a stack alone, as if its release had been a revision of its own."""
-    revision = view.revisions.get(release.revision)
-    alone = Revision(
-        id=release.revision,
-        source=release.source,
-        label=release.label,
-        state=release.state,
-        created_at=release.created_at,
-        stacks=(release.stack,),
-        manifests=(release.manifest,) if release.manifest in view.manifests else (),
-        back_from=revision.back_from if revision is not None else release.label if release.restores else "",
-    )
-    return scan_revision(view, alone)
+    """Judge the stack of a release alone, whatever the other stacks of its revision do."""
+    return _scan(view, Scope.of_release(view, release))
 
 
 def open_releases(view: View, stacks: Iterable[str]) -> list[Release]:
@@ -176,8 +170,9 @@ def open_releases(view: View, stacks: Iterable[str]) -> list[Release]:
 
 def failures_of(view: View, revision: Revision) -> list[tuple[Service, Cause]]:
     """Return the services that have failed with the version that a revision defines, or were rolled back from it."""
-    members = members_of(view, revision, judged_stacks(view, revision))
-    pairs = ((one.service, contribution(view, revision, one).cause) for one in members)
+    scope = Scope.of_revision(revision)
+    members = members_of(view, scope, judged_stacks(view, revision))
+    pairs = ((one.service, contribution(view, scope, one).cause) for one in members)
     return [(service, cause) for service, cause in pairs if service is not None and cause is not None]
 
 
@@ -197,7 +192,7 @@ def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None)
     """Return True if any service of a revision has since been removed, changed or rolled back. `stacks` limits the check to
     these stacks.
     """
-    return any(one.membership is not Membership.DEFINED for one in members_of(view, revision, stacks))
+    return any(one.membership is not Membership.DEFINED for one in members_of(view, Scope.of_revision(revision), stacks))
 
 
 def finish_revisions(draft: Draft, dirty: Dirty) -> None:
@@ -329,7 +324,7 @@ def _describe(view: View, revision: Revision, result: Result) -> str:
         return result.cause.message
     if result.state is RevisionState.CONVERGED:
         return "all services have converged"
-    members = members_of(view, revision, judged_stacks(view, revision))
+    members = members_of(view, Scope.of_revision(revision), judged_stacks(view, revision))
     rows = [one.service for one in members if one.service and one.membership is Membership.REPLACED]
     if later := [found for row in rows if (found := later_revision(view, row, revision)) is not None]:
         return f"superseded by {max(later, key=lambda one: one.created_at).label}"

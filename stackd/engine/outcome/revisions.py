@@ -57,7 +57,7 @@ def _last_good_of(view: View, history: list[Revision]) -> Revision | None:
         return None
     latest, unchanged = history[-1], None
     same = [row for row in history if row.label == latest.label]
-    arrived = next((row for row in reversed(same) if not row.back_from), same[0])
+    arrived = next((row for row in reversed(same) if not row.kind.is_rollback), same[0])
     for row in reversed(history):
         is_earlier = row.created_at < arrived.created_at and row.label != latest.label
         if not (is_earlier and row.state is RevisionState.CONVERGED and row.manifests) or row.is_undone:

@@ -83,7 +83,7 @@ def declared_commit(view: View, source: str) -> str:
     if not (declared := declaration(view)).owned:
         return ""
     own = (row for row in view.revisions.values() if row.source == source and row.principal.kind is PrincipalKind.SOURCE)
-    return declared.commit or max(((row.created_at, row.label) for row in own if not row.back_from), default=(0, ""))[1]
+    return declared.commit or max(((row.created_at, row.label) for row in own if not row.kind.is_rollback), default=(0, ""))[1]
 
 
 def unbound_nodes(view: View) -> list[DeclaredNode]:

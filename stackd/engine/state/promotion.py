@@ -112,10 +112,10 @@ def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list
     order: dict[str, int] = {}
     trials: dict[str, _Trial] = {}
     for row, ended_at in zip(history, _ends(history, now), strict=True):
-        if row.is_partial:
+        if not row.kind.moves_source:
             order.setdefault(row.label, 0)
             trials = {label: one for label, one in trials.items() if _agree_on(row.changed or (), row, one.revision)}
-        elif row.back_from:
+        elif row.kind.is_rollback:
             limit = order.setdefault(row.label, 0)
             trials = {label: one for label, one in trials.items() if order[label] <= limit}
         else:

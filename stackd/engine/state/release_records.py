@@ -11,6 +11,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Revision
 from stackd.engine.state.releases import Release
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.values import Owner, RevisionState
 from stackd.engine.state.view import View
 
@@ -56,12 +57,12 @@ def next_release(view: View, history: Sequence[Release], stack: str, manifest: M
         principal=revision.principal,
         created_at=revision.created_at,
     )
-    if not (revision.back_from or revision.is_partial):
+    if revision.kind is RevisionKind.DEPLOYMENT:
         return release
     content = content_of(view, manifest)
     if content is None or (earlier := restored_release(view, history, content)) is None:
         return release
-    if revision.back_from:
+    if revision.kind.is_rollback:
         return as_return_to(release, earlier)
     return replace(release, label=earlier.label, author=earlier.author, subject=earlier.subject)
 

@@ -22,6 +22,7 @@ from stackd.engine.slots.slots import is_down
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.data_operations import DataRollback, RollbackPhase
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.stack_data import active_rollback
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -120,10 +121,10 @@ def _with_default_target(view: View, request: RollbackRevisionRequest) -> Rollba
     """Stay at a revision that a rollback or revert has restored, since only its data is left to restore."""
     sources = {row.source for row in view.revisions.values() if row.source and request.source in ("", row.source)}
     latest = latest_revision(view, sources.pop()) if len(sources) == 1 and not request.revision else None
-    if latest is not None and latest.back_from and latest.is_partial and latest.changed:
+    if latest is not None and latest.kind is RevisionKind.STACK_ROLLBACK and latest.changed:
         message = f"cannot choose a revision: only {', '.join(latest.changed)} was rolled back, and not its whole source"
         raise Refused("revision.whose", message, hint=f"run `stackd rollback {latest.changed[0]} --with-data`")
-    return replace(request, revision=latest.id) if latest is not None and latest.back_from else request
+    return replace(request, revision=latest.id) if latest is not None and latest.kind.is_rollback else request
 
 
 class DataRollbackRunner:

@@ -107,7 +107,7 @@ class RevisionHandlers:
         target, manifests, _ = rollback = plan_rollback(view, request)
         changes, warnings = self.try_out(rollback_command(view, rollback), with_data)
         later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
-        later = [row for row in later if not row.back_from and not manifests.keys().isdisjoint(row.stacks)]
+        later = [row for row in later if not row.kind.is_rollback and not manifests.keys().isdisjoint(row.stacks)]
         later.sort(key=lambda row: (row.created_at, row.id), reverse=True)
         return RollbackPreview(
             target=revision_view(view, target),
@@ -294,7 +294,7 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
         raise NotFound("revision.unknown", f'revision "{name}" not found', hint=hint)
     if len({row.label for row in found}) > 1:
         raise Refused("revision.ambiguous", f'several commits begin with "{name}"', hint="use a longer prefix")
-    return max(found, key=lambda row: (bool(row.manifests), not row.is_partial, row.created_at, row.id))
+    return max(found, key=lambda row: (bool(row.manifests), row.kind.moves_source, row.created_at, row.id))
 
 
 def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Revision:

@@ -11,6 +11,7 @@ from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import current_release
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.settings import SourceSettings
 from stackd.gitops.windows import next_opening
@@ -27,7 +28,7 @@ def stacks_to_retry(view: View, source: Source, commit: str, named: Iterable[str
     stacks = set(named) or changed_stacks(view, source, commit)
     if not stacks:
         stacks = own - {hold.stack for hold in holds.values() if not hold.is_automatic and hold.commit != commit}
-    commits = [row.label for row in revisions_of(view, source.name) if not (row.back_from or row.is_partial)]
+    commits = [row.label for row in revisions_of(view, source.name) if row.kind is RevisionKind.DEPLOYMENT]
     status = view.source_statuses.get(source.name)
     if status is not None and status.seen:
         commits.append(status.seen)

@@ -23,7 +23,7 @@ async def unbuilt_code_warnings(view: View, source: str, snapshot: SourceSnapsho
     """
     if snapshot.code_changed_since is None:
         return []
-    history = [row for row in revisions_of(view, source) if not row.is_partial]
+    history = [row for row in revisions_of(view, source) if row.kind.moves_source]
     labels = [row.label for row in history]
     place = labels.index(snapshot.label) if snapshot.label in labels else 0
     if place == 0:

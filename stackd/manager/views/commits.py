@@ -20,6 +20,7 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotion_of, revisions_of
 from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.releases import Release
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
@@ -117,7 +118,7 @@ class _Commit:
 
     def __init__(self, view: View, source: Source, commit: str, now: Instant, focus: Focus) -> None:
         self._view, self._source, self._commit, self._now, self._focus = view, source, commit, now, focus
-        self._history = [row for row in revisions_of(view, source.name) if not row.is_partial]
+        self._history = [row for row in revisions_of(view, source.name) if row.kind.moves_source]
         self._status = view.source_statuses.get(source.name)
         self._polled = self._status if self._status is not None and self._status.seen == commit else None
         self.stacks = focus.stacks or frozenset(changed_stacks(view, source, commit))
@@ -136,7 +137,7 @@ class _Commit:
         own = [row for row in self._history if row.label == self._commit]
         if not own:
             return self._undeployed()
-        deployed = next((row for row in reversed(own) if not row.back_from), own[-1])
+        deployed = next((row for row in reversed(own) if not row.kind.is_rollback), own[-1])
         if self.stacks:
             return self._of_stacks(deployed)
         return self._of_source(deployed, own[-1])
@@ -157,7 +158,7 @@ class _Commit:
 
     def _rollback_of_stack(self, own: Revision) -> Finding | None:
         """Return the result of a stack that was rolled back while this commit was the source's newest."""
-        rollbacks = takewhile(lambda row: row.back_from or row.is_partial, self._later(own))
+        rollbacks = takewhile(lambda row: row.kind is not RevisionKind.DEPLOYMENT, self._later(own))
         stacks = sorted({name for row in rollbacks for name in row.changed or ()})
         for name, history in release_histories(self._view, stacks).items():
             found = stack_result(self._view, name, history, own, as_it_runs=False)
@@ -183,7 +184,9 @@ class _Commit:
         found = stack_result(self._view, name, history, own, as_it_runs=is_asked or not is_released)
         if found.state is CommitState.PAUSED and own.state is RevisionState.CONVERGED and not is_asked:
             return CONVERGED  # a stopped service that the commit didn't change doesn't count
-        if name not in self._view.stacks and any(row.back_from and name in (row.changed or ()) for row in self._later(own)):
+        if name not in self._view.stacks and any(
+            row.kind.is_rollback and name in (row.changed or ()) for row in self._later(own)
+        ):
             cause = f": {found.message}" if found.state in UNSUCCESSFUL else ""
             return found._replace(state=CommitState.ROLLED_BACK, message=f"a rollback has removed {name}{cause}", services=())
         return found
@@ -192,7 +195,7 @@ class _Commit:
         """Return the result of stacks that the commit lacks, which is a success only if it has removed them."""
         if unknown := stacks - changed_stacks(self._view, self._source, self._commit) - {*own.left, *self._focus.removed}:
             return Finding(CommitState.REFUSED, f'the commit has no stack "{min(unknown)}"')
-        restored = stacks & {name for row in self._later(own) if row.back_from for name in row.changed or ()}
+        restored = stacks & {name for row in self._later(own) if row.kind.is_rollback for name in row.changed or ()}
         return Finding(CommitState.ROLLED_BACK, f"a rollback has restored {min(restored)}") if restored else CONVERGED
 
     def _later(self, own: Revision) -> list[Revision]:
@@ -201,8 +204,8 @@ class _Commit:
     def _rolled_back(self, own: Revision) -> Finding | None:
         """Return the result of a revision after which the whole source went back to a commit from before it."""
         later = self._history[self._history.index(own) + 1 :]
-        newer = {row.label for row in later if not row.back_from}
-        back = next((row for row in later if row.back_from and row.label not in newer), None)
+        newer = {row.label for row in later if not row.kind.is_rollback}
+        back = next((row for row in later if row.kind.is_rollback and row.label not in newer), None)
         if back is None:
             return None
         cause = f": {own.message}" if own.state in FAILURES else ""

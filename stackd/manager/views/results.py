@@ -12,6 +12,7 @@ from stackd.engine.state.deferred_changes import stacks_of_source
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import release_histories
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release
@@ -35,7 +36,7 @@ def deployment_result(view: View, revision: Revision) -> Finding:
 
 def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
     """Return the held stacks by which a commit is judged: all, if it concerns no stack."""
-    if not revision.held or revision.changed or revision.back_from or revision.is_partial:
+    if not revision.held or revision.changed or revision.kind is not RevisionKind.DEPLOYMENT:
         return []
     source = view.sources.get(revision.source)
     if source is not None and changed_stacks(view, source, revision.label):
@@ -57,7 +58,7 @@ def stacks_changed_elsewhere(view: View, source: Source, commit: str) -> set[str
     """Return the stacks of a source that a commit changes in other environments. While other stacks wait for their promotion,
     the commit has no revision, and the source before this one tells.
     """
-    own = [row for row in revisions_of(view, source.name) if row.label == commit and not (row.back_from or row.is_partial)]
+    own = [row for row in revisions_of(view, source.name) if row.label == commit and row.kind is RevisionKind.DEPLOYMENT]
     if own:
         return set(own[-1].concerns).difference(own[-1].drifted)
     if (upstream := view.sources.get(source.after)) is None:
@@ -68,7 +69,7 @@ def stacks_changed_elsewhere(view: View, source: Source, commit: str) -> set[str
 
 def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
     """Return the stacks that a commit changes compared with the source's commit before it, deployed or not, as far as known."""
-    own = [row for row in revisions_of(view, source.name) if row.label == commit and not (row.back_from or row.is_partial)]
+    own = [row for row in revisions_of(view, source.name) if row.label == commit and row.kind is RevisionKind.DEPLOYMENT]
     status, upstream = view.source_statuses.get(source.name), view.sources.get(source.after)
     deferred = next((one for one in (status.deferred if status else ()) if one.commit == commit), None)
     if any(row.changed is None for row in own):

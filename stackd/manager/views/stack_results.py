@@ -89,17 +89,17 @@ def _result_from_revisions(view: View, stack: str, revision: Revision) -> Findin
     if stack in revision.held:
         return rolled_back
     changes = [row for row in revisions_of(view, revision.source) if stack in (row.changed or ())]
-    if revision.back_from or revision not in changes:
+    if revision.kind.is_rollback or revision not in changes:
         return OVERTAKEN
     later = changes[changes.index(revision) + 1 :]
-    is_retried = any(row.label == revision.label and not row.back_from for row in later)
+    is_retried = any(row.label == revision.label and not row.kind.is_rollback for row in later)
     if is_retried:
         return OVERTAKEN
-    if later and later[0].back_from:
+    if later and later[0].kind.is_rollback:
         return rolled_back
     if stack == _failed_stack(revision):
         return Finding(CommitState(revision.state.value), f"{stack} did not converge")
-    may_be_undone = any(row.back_from for row in later)  # only releases record how far a rollback went
+    may_be_undone = any(row.kind.is_rollback for row in later)  # only releases record how far a rollback went
     if revision.state is RevisionState.CONVERGED and not may_be_undone:
         return CONVERGED
     return OVERTAKEN

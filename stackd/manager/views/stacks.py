@@ -11,6 +11,7 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source, Stack
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
@@ -74,7 +75,7 @@ def _commit_of(view: View, stack: Stack) -> str:
     revert that found every service back already.
     """
     revision = view.revisions.get(stack.revision)
-    is_partial = revision is not None and revision.is_partial
+    is_partial = revision is not None and not revision.kind.moves_source
     history = view.stored_releases(stack.name)
     if history and (is_partial or history[-1].restores):
         return history[-1].label
@@ -121,7 +122,7 @@ def source_view(
     revision: Revision | None = view.revisions.get(status.revision) if status else None
     reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
     latest = latest_revision(view, source.name)
-    is_rollback = latest is not None and (latest.is_partial or bool(latest.back_from))
+    is_rollback = latest is not None and latest.kind is not RevisionKind.DEPLOYMENT
     if source.hold is not None or is_rollback:  # no poll reports a rollback, even once its hold has ended
         revision = latest
     stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)

@@ -21,6 +21,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Source
 from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.stack_promotion import (
     after_reading,
     as_changed,
@@ -78,7 +79,7 @@ def _deployed_ahead_of(view: View, upstream: Source, stacks: Set[str]) -> set[st
     commits = {wait.commit for wait in status.waits if wait.build and wait.stack.removesuffix(upstream.suffix) in stacks}
     ahead: set[str] = set()
     for revision in view.revisions.values():
-        if revision.source == upstream.name and revision.label in commits and not (revision.back_from or revision.is_partial):
+        if revision.source == upstream.name and revision.label in commits and revision.kind is RevisionKind.DEPLOYMENT:
             ahead.update(name.removesuffix(upstream.suffix) for name in revision.changed or ())
     return ahead
 
@@ -86,7 +87,7 @@ def _deployed_ahead_of(view: View, upstream: Source, stacks: Set[str]) -> set[st
 def _take_promotion(draft: Draft, source: Source, offer: Revision, own: Revision) -> None:
     """End the links between the stacks that the new revision `own` has promoted."""
     rows, tested = candidates_of(draft, source.name), (row for row in draft.revisions.values() if row.source == offer.source)
-    arrived_at = max((row.created_at for row in tested if row.label == own.label and not row.back_from), default=0)
+    arrived_at = max((row.created_at for row in tested if row.label == own.label and not row.kind.is_rollback), default=0)
     newer = {name for name, row in rows.items() if row.changed_at > arrived_at}
     unlink_promoted(rows, newer | {name.removesuffix(source.suffix) for name in own.left})
     _store(draft, rows)

@@ -16,6 +16,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.stack_groups import groups_after_push, split_by_group
 from stackd.engine.state.stack_promotion import candidates_of
 from stackd.engine.state.view import View
@@ -46,8 +47,8 @@ def record_revision(
     revision = replace(revision, manifests=_keep_all_manifests(draft, given))
     changed = {*record_releases(draft, given, revision, written, outgoing), *(written & set(given.prune)), *freed}
     if not isinstance(given, DeployCommit):
-        changed.update(written if given.source and not revision.is_partial else given.stack_names)
-    if (revision.back_from or revision.is_partial) and (source := draft.sources.get(given.source)) is not None:
+        changed.update(written if given.source and revision.kind.moves_source else given.stack_names)
+    if revision.kind is not RevisionKind.DEPLOYMENT and (source := draft.sources.get(given.source)) is not None:
         revision = _with_other_stacks(draft, source, revision)
     if isinstance(given, DeployCommit) and len(groups := _groups_of(draft, given, changed)) > 1:
         revision = replace(revision, groups=groups)
@@ -113,11 +114,11 @@ def _with_other_stacks(view: View, source: Source, rollback: Revision) -> Revisi
     is_whole = len(rollback.manifests) == len(rollback.stacks) and all(
         digests.get(name, "") in view.manifests for name in names
     )
-    holds = (hold for hold in holds_of(view, source) if rollback.is_partial or hold.commit != rollback.back_from)
+    holds = (hold for hold in holds_of(view, source) if not (rollback.kind.moves_source and rollback.undoes(hold.commit)))
     return replace(
         rollback,
         stacks=names,
         manifests=tuple(digests[name] for name in names) if is_whole else (),
-        left=latest.left if rollback.is_partial else (),
+        left=() if rollback.kind.moves_source else latest.left,
         held=tuple(hold.stack for hold in holds),
     )

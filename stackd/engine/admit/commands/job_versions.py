@@ -42,7 +42,7 @@ def was_left_by_rollback(draft: Draft, job: Service, stack: StackManifest, wante
         return False
     own = (row for row in draft.revisions.values() if stack.name in row.stacks)
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
-    if latest is None or not latest.back_from or latest.state is not RevisionState.CONVERGED:
+    if latest is None or not latest.kind.is_rollback or latest.state is not RevisionState.CONVERGED:
         return False
     return job.updated_at < latest.created_at and manifest_of(stack).digest in latest.manifests
 

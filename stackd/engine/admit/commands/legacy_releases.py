@@ -76,7 +76,7 @@ def hold_stacks_of_held_sources(draft: Draft) -> None:
     """Extend each hold from below `RELEASES_LEVEL`, which names only a commit, to the stacks that its rollback has changed."""
     for source in list(draft.sources.values()):
         history = revisions_of(draft, source.name)
-        rejected = next((row for row in reversed(history) if not row.back_from), None)
+        rejected = next((row for row in reversed(history) if not row.kind.is_rollback), None)
         if source.hold is not None and rejected is not None and rejected.manifests:
             draft.put(replace(source, held_stacks=tuple(_holds_between(draft, source.hold, rejected, history[-1]))))
 

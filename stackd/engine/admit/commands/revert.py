@@ -46,7 +46,7 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
         if not _is_in_effect(draft, failed):
             continue
         latest = latest_revision(draft, failed.source)
-        if failed.source and latest is not None and latest.back_from and latest.created_at == draft.now:
+        if failed.source and latest is not None and latest.kind.is_rollback and latest.created_at == draft.now:
             draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
             continue
         refusal = _try_revert(draft, dirty, failed, _last_served)
@@ -101,7 +101,7 @@ def _is_in_effect(view: View, failed: Revision) -> bool:
     """Return True if a revision was neither reverted nor replaced. Commits for other stacks don't replace it."""
     if failed.changed is not None:
         later = (row for row in view.revisions.values() if row.source == failed.source and row.created_at >= failed.finished_at)
-        reverts = (row for row in later if row.back_from == failed.label and row.principal == SYSTEM)
+        reverts = (row for row in later if row.undoes(failed.label) and row.principal == SYSTEM)
         return bool(_unreplaced(view, failed)) and all(set(failed.changed).isdisjoint(row.changed or ()) for row in reverts)
     if failed.source:
         return latest_revision(view, failed.source) == failed
@@ -176,11 +176,13 @@ def _restored_revision(
     """Return the earlier commit at which a source can be held as a whole after a revert. There is none if the result is a
     mixture of commits, or if other stacks still wait for the failed one.
     """
-    if failed.left or failed.is_partial:
+    if failed.left or not failed.kind.moves_source:
         return None
     after = dict(zip(failed.stacks, failed.manifests, strict=False)) | {one.name: manifest_of(one).digest for one in stacks}
     digests = {digest for name, digest in after.items() if name not in prune}
-    earlier = (row for row in reversed(revisions_of(view, failed.source)) if row.label != failed.label and not row.is_partial)
+    earlier = (
+        row for row in reversed(revisions_of(view, failed.source)) if row.label != failed.label and row.kind.moves_source
+    )
     return next((row for row in earlier if set(row.manifests) == digests), None)
 
 

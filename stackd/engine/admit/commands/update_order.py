@@ -83,6 +83,6 @@ def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) 
         revision=service.revision,
         allowed=version.allowed,
         spec_version=version.spec_version,
-        is_revert=revision is not None and bool(revision.back_from),
+        is_revert=revision is not None and revision.kind.is_rollback,
     )
     return decide_run(draft, service, changed, skips_run=version.skips_run, was_queued=True)

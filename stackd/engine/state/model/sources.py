@@ -13,6 +13,7 @@ from stackd.base.time import Duration, Instant
 from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause
 from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL, StackHold
+from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.values import (
     SYSTEM,
     Approval,
@@ -151,8 +152,18 @@ class Revision(Record, tag="revision"):
     """On failure, revert the services that have `on_failure: revert-unless-data`."""
 
     @property
+    def kind(self) -> RevisionKind:
+        if self.is_partial:
+            return RevisionKind.STACK_ROLLBACK if self.back_from else RevisionKind.STACK_RETRY
+        return RevisionKind.ROLLBACK if self.back_from else RevisionKind.DEPLOYMENT
+
+    def undoes(self, commit: str) -> bool:
+        """Return True if this is a rollback from `commit`."""
+        return self.kind.is_rollback and self.back_from == commit
+
+    @property
     def may_revert(self) -> bool:
-        return (self.reverts or self.reverts_services) and not self.back_from
+        return (self.reverts or self.reverts_services) and not self.kind.is_rollback
 
     @property
     def key(self) -> str:
