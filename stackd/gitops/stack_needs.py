@@ -68,6 +68,8 @@ class StackNeeds:
     secret_files: tuple[str, ...] = ()
     env_files: tuple[str, ...] = ()
     """Those of `secret_files` that are named under `env_file`."""
+    mounted_secrets: tuple[str, ...] = ()
+    """Those of `secret_files` that are named under `secrets`."""
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
     images: tuple[BuiltImage, ...] = ()
@@ -205,6 +207,7 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.key)),
         env_files=tuple(_from_root(file, name) for error, name in missing.items() if ".env_file" in error.key),
+        mounted_secrets=tuple(_from_root(file, name) for error, name in missing.items() if error.key.startswith("secrets.")),
         volumes=_seeded_volumes(file, spec),
         images=_built_images(spec, loaded.document),
         build_errors=build_errors,

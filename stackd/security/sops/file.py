@@ -10,6 +10,7 @@ import hashlib
 import hmac
 import os
 import re
+import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -252,24 +253,38 @@ class EncryptedFile:
         return StackdError("secret.file.changed", message, position=self._document.position(part), hint=hint)
 
 
-def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rules: EncryptionRules | None = None) -> bytes:
+def encrypt(
+    content: bytes,
+    name: str,
+    recipients: Sequence[str],
+    now: str,
+    rules: EncryptionRules | None = None,
+    *,
+    as_variables: bool = False,
+) -> bytes:
     """Encrypt `content` as a SOPS file for the age public keys in `recipients`.
 
-    `name` determines the format, and `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with
-    secret.file.damaged, secret.file.encrypted (it is already encrypted), secret.file.lossy (a value would change) or
-    security.age.recipient.
+    `name` determines the format, unless `as_variables` says that it is an env file. `now` is an RFC 3339 timestamp in whole
+    seconds. Raises StackdError with secret.file.damaged, secret.file.encrypted (it is already encrypted), secret.file.lossy (a
+    value would change), secret.file.unsupported or security.age.recipient.
     """
     if ENCRYPTED_PREFIX.encode() in content:
         raise StackdError("secret.file.encrypted", "the file is already encrypted", position=Position(name), hint=_EDIT_HINT)
-    document, file_format = _parse_new(content, name)
+    document, file_format = _parse_new(content, name, as_variables)
     rules = rules or EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
     check_values_survive(document, file_format, rules)
     return _encrypt_new(document, file_format, recipients, now, rules)
 
 
-def _parse_new(content: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
+def _parse_new(content: bytes, name: str, as_variables: bool) -> tuple[SopsDocument, FileFormat]:
     """Parse the plaintext of a new SOPS file, and return it with the format in which it is stored."""
-    file_format = DOTENV if is_variable_file(name) else _format_from_name(name)
+    file_format = _format_from_name(name)
+    if as_variables and file_format is not None and file_format is not DOTENV:
+        message = f"cannot encrypt variables into a file whose name stands for {file_format.name}"
+        hint = f"use `--to {shlex.quote(name + ENCRYPTED_SUFFIX)}`"
+        raise StackdError("secret.file.unsupported", message, position=Position(name), hint=hint)
+    if as_variables or is_variable_file(name):
+        file_format = DOTENV
     if file_format is None:
         return _binary_document(content), JSON
     document = _parse_plaintext(content, name, file_format)
@@ -367,7 +382,7 @@ def is_variable_file(name: str) -> bool:
 def _needs_single_lines(source: SourceText) -> bool:
     """Return True if plaintext has Compose's syntax. A `.env` that SOPS can read stays as it is, since it may be literal."""
     if os.path.basename(source.file) != VARIABLES_FILE:
-        return is_variable_file(source.file)
+        return is_variable_file(source.file) or _format_from_name(source.file) is None
     try:
         DOTENV.read(source)
     except StackdError:

@@ -86,6 +86,7 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
     epilog=example(
         "stackd secret encrypt db.yaml",
         "stackd secret encrypt .env --to .env.enc --plain TAG --plain PORT",
+        "stackd secret encrypt config/production --to config/production.enc --variables",
         "stackd secret encrypt staging.secrets.yaml --environment staging",
         "openssl rand -hex 32 | stackd secret encrypt - --to session_key.enc",
         "stackd secret encrypt db.yaml --for age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
@@ -93,6 +94,7 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
 )
 @click.argument("path", metavar="FILE")
 @click.option("--to", metavar="FILE", help="Write to this file instead of encrypting in place.")
+@click.option("--variables", is_flag=True, help="Treat FILE as an env file, whatever its name.")
 @click.option("--plain", multiple=True, metavar="NAME", help="Don't encrypt this variable of an env file (repeatable).")
 @click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
 @click.option("--recovery", is_flag=True, help="Encrypt a secret of the cluster file: for the recovery key, and no stack.")
@@ -103,6 +105,7 @@ def encrypt(
     invocation: Invocation,
     path: str,
     to: str | None,
+    variables: bool,
     plain: tuple[str, ...],
     others: tuple[str, ...],
     recovery: bool,
@@ -123,7 +126,7 @@ def encrypt(
 
     Use it in a stack like any other file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for a single value.
     """
-    from stackd.cli.commands.objects.sops_files import encrypt_for_recipients, print_env_warnings, replace_file
+    from stackd.cli.commands.objects.sops_files import EncryptOptions, encrypt_for_recipients, print_env_warnings, replace_file
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")
@@ -131,7 +134,8 @@ def encrypt(
         raise click.UsageError("--recovery cannot be combined with --environment")
     target = Path(to or path)
     content = read_file_or_stdin(path)
-    data, recipients = encrypt_for_recipients(invocation, content, target, others, RECOVERY if recovery else environment, plain)
+    options = EncryptOptions(others, RECOVERY if recovery else environment, plain, variables)
+    data, recipients = encrypt_for_recipients(invocation, content, target, options)
     if data != content or to is not None:
         replace_file(target, data)
     print_env_warnings(content, target)

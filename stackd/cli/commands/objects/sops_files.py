@@ -15,6 +15,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from types import FrameType
@@ -42,6 +43,18 @@ from stackd.util.input_files import read_path
 _IN_MEMORY = ("tmpfs", "ramfs")
 _USUAL_RULES = EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
 _COMPOSE_SETTING = re.compile(rb"""^[^#\n]*\b(?:dialect|env_file): *["']?compose\b(?!\.)""", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class EncryptOptions:
+    """The options of `stackd secret encrypt`. `others` are further age public keys, and `plain` the variables that stay
+    readable. `as_variables` makes it an env file, whatever its name.
+    """
+
+    others: Sequence[str] = ()
+    environment: str = ""
+    plain: Sequence[str] = ()
+    as_variables: bool = False
 
 
 def sops_timestamp(invocation: Invocation) -> str:
@@ -85,40 +98,46 @@ def _creation_rule(path: Path) -> CreationRule | None:
 
 
 def encrypt_for_recipients(
-    invocation: Invocation, content: bytes, path: Path, others: Sequence[str], environment: str = "", plain: Sequence[str] = ()
+    invocation: Invocation, content: bytes, path: Path, options: EncryptOptions
 ) -> tuple[bytes, tuple[str, ...]]:
     """Encrypt `content` in SOPS format, and return the result and its recipients (age public keys): those configured for
-    `path`, plus `others`.
+    `path`, plus those of `options`.
 
-    Content that is already encrypted is re-encrypted if the recipients or the `plain` names have changed. A file of
+    Content that is already encrypted is re-encrypted if the recipients or the plain names have changed. A file of
     variables that is replaced keeps both.
     """
     file = EncryptedFile(content, str(path)) if is_encrypted(content) else None
-    earlier = file or _replaced_variables(path)
-    policy = encryption_policy(invocation, path, environment, earlier.metadata.recipients if earlier else ())
-    recipients = tuple(dict.fromkeys((*policy.recipients, *others)))
-    rules = earlier.metadata.rules if earlier else rules_for_new_file(path, policy)
-    if plain:
-        rules = _with_plain(rules, plain, path)
+    if file is not None and options.as_variables and not is_encrypted_dotenv(content):
+        message = f"cannot encrypt {path} as an env file: it is already encrypted in another format"
+        hint = "copy its values from `stackd secret edit` into a plain file, and encrypt that"
+        raise StackdError("secret.file.encrypted", message, hint=hint)
+    replaced = _replaced_variables(path)
+    as_variables = options.as_variables or replaced is not None
+    earlier = file or replaced
+    policy = encryption_policy(invocation, path, options.environment, earlier.metadata.recipients if earlier else ())
+    recipients = tuple(dict.fromkeys((*policy.recipients, *options.others)))
+    rules = earlier.metadata.rules if earlier else rules_for_new_file(path, policy, as_variables=as_variables)
+    if options.plain:
+        rules = _with_plain(rules, options.plain, path)
     if file is None:
-        data = encrypt(content, str(path), recipients, sops_timestamp(invocation), rules)
+        data = encrypt(content, str(path), recipients, sops_timestamp(invocation), rules, as_variables=as_variables)
     elif set(recipients) == set(file.metadata.recipients) and rules == file.metadata.rules:
         data = content
     else:
         data = file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation), rules)
-    _check_plain(plain, data, path)
+    _check_plain(options.plain, data, path)
     return data, recipients
 
 
-def rules_for_new_file(path: Path, policy: CreationRule) -> EncryptionRules:
+def rules_for_new_file(path: Path, policy: CreationRule, *, as_variables: bool = False) -> EncryptionRules:
     """Choose which values of a new file are encrypted: all variables, unless `.sops.yaml` has a rule of its own."""
-    if is_variable_file(str(path)) and policy.rules == _USUAL_RULES:
+    if (as_variables or is_variable_file(str(path))) and policy.rules == _USUAL_RULES:
         return rules_with_plain(())
     return policy.rules
 
 
 def _replaced_variables(path: Path) -> EncryptedFile | None:
-    if not path.is_file() or not is_variable_file(str(path)):
+    if not path.is_file():
         return None
     data = read_path(path)
     return EncryptedFile(data, str(path)) if is_made_for_variables(data) else None
@@ -142,7 +161,9 @@ def _check_plain(plain: Sequence[str], data: bytes, path: Path) -> None:
     for name in plain:
         if name not in names:
             near = nearest(name, names)
-            hint = f'did you mean "{near}"?' if near else "--plain takes the names in an env file, such as .env"
+            hint = (
+                f'did you mean "{near}"?' if near else "--plain takes the names in an env file; if this is one, add --variables"
+            )
             raise StackdError("secret.file.value", f"cannot keep {name} plain: {path} would have no such variable", hint=hint)
 
 

@@ -210,7 +210,7 @@ def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
-    from stackd.cli.commands.takeover.variable_steps import env_files_to_commit, variable_step
+    from stackd.cli.commands.takeover.variable_steps import encryptions_in_place, files_to_add, variable_step
     from stackd.gitops.stack_needs import allow_command, objects_to_create, outermost
 
     def shown(path: str) -> str:
@@ -218,7 +218,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
 
     entries = outermost(entry for one in stacks for entry in one.host_access)
     variables_title, encryptions = variable_step(folder, stacks)
-    files = sorted({path for one in stacks for path in one.files}.difference(env_files_to_commit(stacks)))
+    files = files_to_add(stacks)
     secret_files = {path for one in stacks for path in one.secret_files}
     has_builds = any(stack.stack.source_builds for stack in stacks)
     git = f"git -C {shlex.quote(str(folder))}"
@@ -235,7 +235,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
         "Create the cluster's key for encrypted files.": ["stackd secret keygen"] if secret_files or encryptions else [],
         variables_title: encryptions,
         "Add the files that git doesn't have. Those with secrets are encrypted in place first, so keep a copy for Compose.": [
-            *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
+            *encryptions_in_place(folder, stacks),
             *(f"{git} add --force {shlex.quote(path)}" for path in files),
         ],
         _BUILD: [command for stack in stacks for command in _build_commands(folder, stack)],

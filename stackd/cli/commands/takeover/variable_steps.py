@@ -20,7 +20,31 @@ _TITLE = "Commit an encrypted copy of each env file. The plain file stays ignore
 def env_files_to_commit(stacks: Sequence[StackNeeds]) -> list[str]:
     """Return the env files that git lacks, and for which an encrypted copy can stand in."""
     beside = {_variables_file(stack) for stack in stacks if stack.variables}
-    return sorted(beside | {path for stack in stacks for path in stack.env_files if is_variable_file(path + ENCRYPTED_SUFFIX)})
+    return sorted(beside | (_env_files(stacks) - _mounted_secrets(stacks)))
+
+
+def files_to_add(stacks: Sequence[StackNeeds]) -> list[str]:
+    """Return the files that git lacks, and that the stacks need under their own names."""
+    missing = {path for stack in stacks for path in stack.files}
+    return sorted(missing.difference(env_files_to_commit(stacks)) | _mounted_secrets(stacks))
+
+
+def encryptions_in_place(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[str]:
+    """Yield the commands that encrypt the files of the stacks' secrets."""
+    env_files = _env_files(stacks)
+    for path in sorted(_mounted_secrets(stacks)):
+        command = ["stackd", "secret", "encrypt", str(folder / path)]
+        if path in env_files and not is_variable_file(path):
+            command.append("--variables")
+        yield shlex.join(command)
+
+
+def _env_files(stacks: Sequence[StackNeeds]) -> set[str]:
+    return {path for stack in stacks for path in stack.env_files}
+
+
+def _mounted_secrets(stacks: Sequence[StackNeeds]) -> set[str]:
+    return {path for stack in stacks for path in stack.mounted_secrets}
 
 
 def variable_step(folder: Path, stacks: Sequence[StackNeeds]) -> tuple[str, list[str]]:
@@ -47,7 +71,9 @@ def variable_step(folder: Path, stacks: Sequence[StackNeeds]) -> tuple[str, list
 
 def _commands(folder: Path, path: str, plain: Sequence[str]) -> Iterator[str]:
     copy = path + ENCRYPTED_SUFFIX
-    options = (word for name in plain for word in ("--plain", name))
+    options = [word for name in plain for word in ("--plain", name)]
+    if not is_variable_file(copy):
+        options.append("--variables")
     yield shlex.join(("stackd", "secret", "encrypt", str(folder / path), "--to", str(folder / copy), *options))
     yield shlex.join(("git", "-C", str(folder), "add", "--force", copy))
 

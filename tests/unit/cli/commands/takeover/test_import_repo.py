@@ -368,3 +368,30 @@ def test_a_build_argument_from_an_ignored_env_file_is_a_variable_to_commit(stack
     files = {".gitignore": ".env", ".env": "VERSION=1", "Dockerfile": "FROM scratch"}
     _, report = imported(stackd, tmp_path, files | {"compose.yaml": "services: {web: {build: {context: ., args: [VERSION]}}}"})
     assert report["stacks"][0]["variables"] == ["VERSION"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_mounted"),
+    [("settings/production", False), (".envs/.django", False), ("env.yml", False), ("settings/live", True), (".env", True)],
+)
+def test_env_file_of_any_name_supplies_its_values_after_the_printed_steps(stackd, tmp_path, name, is_mounted):
+    stack = app(f"env_file: {name}")
+    if is_mounted:
+        stack = app(f"env_file: {name}, secrets: [env]") + f"\nsecrets: {{env: {{file: {name}}}}}"
+    files = {
+        ".gitignore": name,
+        ".sops.yaml": f"creation_rules: [{{age: {RECIPIENT}}}]",
+        name: 'GREETING="hunter2\nagain"\n',
+        "compose.yaml": stack,
+    }
+    checkout, report = imported(stackd, tmp_path, files)
+    for words in map(shlex.split, report["commands"]):
+        if "encrypt" in words:
+            assert stackd(*words[1:]).code == 0
+        elif "--force" in words:
+            checkout.git(*words[3:])
+    assert stackd("validate", "--git", "-f", str(checkout.path)).out.endswith("1 file, no errors\n")
+    staged = checkout.git("diff", "--cached")
+    assert "+GREETING=ENC[" in staged
+    assert "hunter2" not in staged
+    assert ("hunter2" in (checkout.path / name).read_text()) != is_mounted
