@@ -113,6 +113,20 @@ def test_with_the_newer_line_a_release_without_its_exposed_port_fails_while_the_
     play(stack("both:1", "1.3", EXPOSED), story)
 
 
+@pytest.mark.parametrize("line", ["", "1.3"])
+@pytest.mark.parametrize(("image", "least"), [("silent:2", 60), ("app:2", 3 * LOAD_SECONDS)])
+def test_a_release_waits_once_for_silent_replicas_and_for_each_that_listens(line, image, least):
+    keys = {"deploy": {"replicas": 3}}
+
+    async def story(cluster):
+        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack(image, line, keys)))
+        assert (released.exit_code, images(cluster)) == (0, [image] * 3)
+        assert least < seconds < least + 35
+        assert ("no longer listens" in released.output) is (image == "silent:2")
+
+    play(stack("app:1", line, keys), story)
+
+
 def test_one_of_two_exposed_ports_is_enough():
     keys = {"expose": [8000, 9090]}
 

@@ -21,7 +21,7 @@ from stackd.engine.slots.slots import is_running
 from stackd.engine.slots.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.inner_ports import is_inner_tier, numbered_ports
+from stackd.engine.state.inner_ports import inner_ports, is_inner_tier, numbered_ports
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.port_targets import lends_network, port_targets, routed_targets
@@ -142,6 +142,8 @@ def _awaited_inner_ports(view: View, service: Service, version: Service, task: T
     owed = set[int]()
     if version.settings.wait_for_ports:
         owed = served.intersection(version.settings.exposed_ports)
+    if not owed and _is_release_silent(view, version, task):
+        return None
     return AwaitedPorts(
         ports=tuple(sorted(owed)),
         is_restart=_is_restart(view, service, task),
@@ -151,6 +153,22 @@ def _awaited_inner_ports(view: View, service: Service, version: Service, task: T
         guessed=tuple(sorted((served | numbered_ports(task.may_serve)) - owed)),
         is_inner=True,
     )
+
+
+def _is_release_silent(view: View, version: Service, task: Task) -> bool:
+    """Return True if a task's update has waited for other replicas, and none of them has listened yet."""
+    if not task.replaces or not task.rollout:
+        return False
+    has_waited = False
+    for other in view.each_task_of_service(task.service_id):
+        if other.id == task.id or other.rollout != task.rollout or other.replaces or not other.must_serve:
+            continue
+        status = view.status_of(other.id)
+        if inner_ports(version, status):
+            return False
+        if is_running(view, other) and status.listeners is not None:
+            has_waited = True
+    return has_waited
 
 
 def _is_restart(view: View, service: Service, task: Task) -> bool:
