@@ -8,6 +8,7 @@ still be found, changed and removed. The error is recorded, and the cluster stat
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from typing import TypeVar, get_origin
 
 import msgspec
@@ -33,6 +34,7 @@ from stackd.manager.views.problems import ACT, KNOW, Troubles, service_problem
 from stackd.manager.views.revisions import history, revision_view
 from stackd.manager.views.services import service_view
 from stackd.manager.views.stacks import shown_stacks, source_view, stack_view
+from stackd.manager.views.sync_state import ERROR, stacks_behind
 from stackd.manager.views.tasks import task_view
 from stackd.manager.views.why import why_view
 from stackd.manager.volumes.views import volume_view
@@ -166,6 +168,15 @@ class ContainedViews:
         """Return True if this manager has an active internal error."""
         return bool(self._faults.current(self.view))
 
+    @cached_property
+    def behind(self) -> dict[str, str]:
+        """Return the sync states of the stacks that are behind their sources."""
+        return self.whole(
+            "the sync states",
+            lambda: stacks_behind(self.view, self.now),
+            lambda _: {stack.name: ERROR for stack in self.view.stacks.values()},
+        )
+
     def stack(self, stack: Stack, troubles: Troubles | None) -> StackView:
         services = self.view.services_of_stack(stack.name)
         found = [self.condition(service) if troubles is None else troubles[service.id] for service in services]
@@ -173,14 +184,14 @@ class ContainedViews:
             stack,
             "stack",
             stack.name,
-            lambda: stack_view(self.view, stack, found),
+            lambda: stack_view(self.view, stack, found, behind=self.behind),
             lambda error: placeholder(
                 StackView,
                 name=stack.name,
                 source=stack.owner.source,
                 services=len(found),
                 health=DEGRADED,
-                sync="error",
+                sync=ERROR,
                 message=error,
             ),
         )

@@ -57,13 +57,11 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
     known = dict(pair for one in summaries.values() if one is not None and not one.is_quiet for pair in one.troubles.items())
     services = [row for row in view.services.values() if row.stack not in quiet or row.one_off is not None]
     known |= {row.id: show.condition(row) for row in services if row.id not in known}
-    failing = {status.name for status in view.source_statuses.values() if status.error or status.error_code}
-    unbuilt = {wait.stack for status in view.source_statuses.values() for wait in status.waits if wait.build}
     related = tuple(row for row in rows if (one := summaries[row.name]) is not None and not one.is_alone)
     affected = view.memoized(_affected_stacks, {"": (related,)})[""]
 
     def shown(row: Stack, summary: _Summary | None) -> StackView:
-        if summary is None or row.owner.source in failing or row.name in affected or row.name in unbuilt:
+        if summary is None or row.name in affected or row.name in show.behind:
             return show.stack(row, known if summary is None else summary.troubles)
         return summary.shown
 
@@ -75,7 +73,7 @@ def _summarize(view: View, stack: Stack) -> _Summary | None:
     try:
         services = view.services_of_stack(stack.name)
         troubles = {row.id: service_condition(view, row) for row in services}
-        shown = stack_view(view, stack, list(troubles.values()), alone=True)
+        shown = stack_view(view, stack, list(troubles.values()), behind={}, alone=True)
         encode((shown, troubles))
         has_problem = any(troubles.values()) or any(
             service_problem(view, row, None) or unserved_ports(view, row) or label_fault(routes_from_labels(view, row))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
@@ -16,10 +16,9 @@ from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
-from stackd.manager.views.drift import has_left_definition, has_returned_by_hand, rollback_cause, stack_hold
+from stackd.manager.views.drift import has_left_definition, rollback_cause
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.restores import rehearsal_view
@@ -27,6 +26,7 @@ from stackd.manager.views.results import deployment_result
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
+from stackd.manager.views.sync_state import stack_sync, stacks_behind
 from stackd.manager.views.warnings import warnings_of
 
 
@@ -37,13 +37,20 @@ def shown_stacks(view: View) -> list[Stack]:
 
 
 def stack_view(
-    view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None, *, alone: bool = False
+    view: View,
+    stack: Stack,
+    troubles: Sequence[ServiceCondition | None] | None = None,
+    *,
+    behind: Mapping[str, str] | None = None,
+    alone: bool = False,
 ) -> StackView:
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
     computed them. A stack with a service that was rolled back after a failure is degraded, until its files change.
 
-    With `alone`, assume that it lacks no build, its source has no error, and its volumes and routes cause no warnings.
+    `behind` is the result of `stacks_behind`, if known. With `alone`, assume that its volumes and routes cause no warnings.
     """
+    if behind is None:
+        behind = stacks_behind(view, view.now)
     services = view.services_of_stack(stack.name)
     if troubles is None:
         troubles = [service_condition(view, service) for service in services]
@@ -58,7 +65,7 @@ def stack_view(
         services=len(troubles),
         converged=not any(troubles) and not failed_updates,
         health=worst_health([health for health, _ in (*healths, *failed_updates)]),
-        sync=_stack_sync(view, stack, None if alone else view.source_statuses.get(stack.owner.source)),
+        sync=stack_sync(view, stack, behind),
         message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
         updated_at=rfc3339(stack.updated_at),
         warnings=warnings_of(view, stack.name, alone=alone),
@@ -89,24 +96,6 @@ def _message(troubles: Iterable[ServiceCondition | None]) -> str:
     found = [trouble for trouble in troubles if trouble is not None]
     found.sort(key=lambda trouble: trouble.kind is not ConditionKind.TURN)
     return found[0].message if found else ""
-
-
-def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
-    """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back, or lacks
-    its build) or `error` (its git repository or directory cannot be synced).
-    """
-    if any(has_left_definition(view, service) for service in view.services_of_stack(stack.name)):
-        return "out-of-sync"
-    if stack_hold(view, stack.name) is not None and not has_returned_by_hand(view, stack.name):
-        return "out-of-sync"
-    if status is not None and any(wait.build and wait.stack == stack.name for wait in status.waits):
-        return "out-of-sync"
-    if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
-        # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
-        files = (one.path for one in status.skipped if one.stack and one.stack not in view.stacks)
-        is_skipped = any(one.stack == stack.name for one in status.skipped) or stack.owner.file in files
-        return "error" if is_skipped else "synced"
-    return "error" if status is not None and status.error else "synced"
 
 
 def source_view(
