@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.orphans import orphaned_at
+from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, spec_of, task_eviction_reason
 from stackd.engine.slots.volumes import has_own_data
@@ -24,7 +25,7 @@ from stackd.engine.state.persistent_volumes import writable_mounts
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import Stranded, TaskState
-from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.values import ACTIVE, Availability, NodeState
 from stackd.engine.state.view import View
 
 
@@ -83,9 +84,20 @@ def adopt_stranded(draft: Draft, node_id: NodeId, running: Iterable[TaskId]) -> 
 
 
 def _may_adopt(view: View, service: Service, task: Task) -> bool:
-    """Return True if the task is what its slot is waiting for. If a release has reached the slot meanwhile, that goes ahead."""
+    """Return True if the task is what its slot is waiting for, or if an update can still replace it.
+
+    An update keeps its order, and stops the task only once the new one is prepared. None is started for a task that other
+    replicas stand in for, because its failure would roll them back too.
+    """
+    if _is_superseded(view, service, task) or task_eviction_reason(view, task):
+        return False
     wanted = {other.spec for other in _rivals(view, task) if is_live(other)} or {service.spec}
-    return wanted == {task.spec} and not _is_superseded(view, service, task) and not task_eviction_reason(view, task)
+    if wanted == {task.spec}:
+        return True
+    rollout = current_rollout(view, service)
+    if rollout is None:
+        return task.stranded is Stranded.SERVING
+    return rollout.state in ACTIVE
 
 
 def _is_superseded(view: View, service: Service, task: Task) -> bool:

@@ -195,6 +195,33 @@ def hang(cluster, state=NodeState.DOWN):
     cluster.submit(ReportNode(id="node1", state=state, host_answers=state is NodeState.DOWN))
 
 
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
+def test_returning_daemon_keeps_the_old_task_until_the_new_one_is_prepared(order, mode):
+    cluster = ToyCluster()
+    networks = (NetworkAttachment(network="shop_back"),)
+
+    def release(image):
+        spec = a_spec(image, networks=networks, placement=on("node.hostname==host1"))
+        cluster.deploy(
+            ("web", spec, settings(mode=mode, update=replace(QUICK, order=order))),
+            ("db", replace(DATABASE, networks=networks), settings()),
+            objects={"networks": (NetworkSpec(name="shop_back"),)},
+        )
+
+    release("v1")
+    cluster.settle()
+    (old,) = cluster.tasks()
+    hang(cluster)
+    release("v2")
+    cluster.rounds(2, DAY)
+
+    come_back(cluster, *cluster.view.tasks_of_node("node1"))
+
+    assert backends(cluster) == [old.id]
+    cluster.until(lambda: cluster.images() == ["v2"] and cluster.health().converged)
+
+
 ENDS_OF_A_HANG = [
     lambda cluster: come_back(cluster, *cluster.view.tasks_of_node("node1")),
     lambda cluster: cluster.crash(1),
