@@ -109,9 +109,11 @@ class LimitedAccess:
         return service is not None and self.limit.covers(service.stack)
 
     def owns_source(self, name: str) -> bool:
-        """Return True if a git source has stacks, and all of them are the user's."""
-        stacks = [stack.name for stack in self.view.stacks.values() if stack.owner.source == name]
-        return bool(name and stacks) and all(map(self.limit.covers, stacks))
+        """Return True if a git source has deployed stacks, and these and all that still wait are the user's."""
+        if not name:
+            return False
+        has_deployed = any(stack.owner.source == name for stack in self.view.stacks.values())
+        return has_deployed and all(map(self.limit.covers, stacks_of_source(self.view, name)))
 
     def shares_source(self, name: str) -> bool:
         """Return True if a source has one of the user's stacks."""

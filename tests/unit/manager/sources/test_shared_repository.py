@@ -243,3 +243,16 @@ def test_failed_commit_names_the_stack_that_still_fails_once_the_other_is_replac
         assert team.manager.view.revisions.get(failed).cause.service == f"{broken}_web"
 
     tell(story)
+
+
+def test_limited_user_does_not_await_the_first_deployment_of_another_stack(tell):
+    async def story(team):
+        del team.source.files["blog.yaml"]
+        await team.push(**{".stackd": "stacks: {wiki: {approval: manual}}"})
+        assert set(team.manager.view.stacks) == {"shop"}
+        await team.commit(shop=app("app:2"), wiki=app())
+        assert "wiki" not in await team.run("sync main --wait", 0, CI)
+        assert "wiki" not in await team.run("status", user=CI)
+        assert "wiki" in await team.run("sync main --wait", 3)
+
+    tell(story)
