@@ -91,7 +91,8 @@ def sync(
 ) -> None:
     """Sync sources now instead of at the next poll.
 
-    SOURCE is a name from `stackd status`. Without it, all sources are synced.
+    SOURCE is a name from `stackd status`. Without it, all sources are synced. If there are several, --retry, --rebuild,
+    --commit and --stack need the name.
 
     If an admin names the source of the cluster file, and neither waits nor approves anything, the changes by hand to what that
     file declares are listed and undone.
@@ -105,20 +106,19 @@ def sync(
     --build needs `build: true` in .stackd.yaml, and must run in a checkout. It builds the source's commit, and not your working
     tree. --rebuild uses the source's builder, or with --build your Docker.
     """
-    if rebuild and not source:
-        raise click.UsageError("--rebuild requires a source name")
-    if retry and not source:
-        raise click.UsageError("--retry requires a source name")
     wait = wait or retry
     if adopt and not source:
         raise click.UsageError("--adopt requires a source name")
-    if (stacks or commit is not None) and not (wait and source):
-        raise click.UsageError(f"{'--stack' if stacks else '--commit'} requires --wait and a source name")
+    if (stacks or commit is not None) and not wait:
+        raise click.UsageError(f"{'--stack' if stacks else '--commit'} requires --wait")
     if (stacks or retry) and (approve_prune or adopt or abandoned):
         option = "--stack" if stacks else "--retry"
         raise click.UsageError(f"{option} cannot be combined with --approve-prune, --adopt or --abandon-volume")
     if commit is not None and not re.fullmatch("[0-9a-fA-F]{7,64}", commit):
         raise click.UsageError('--commit needs at least 7 digits of a commit ID, such as "$(git rev-parse HEAD)"')
+    needs_source = retry or rebuild or stacks or commit
+    if needs_source and not source:
+        source = _only_source(invocation)
     request = SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
     awaited = CommitResultRequest(source=source, commit=(commit or "").lower(), stacks=stacks)
     with invocation.daemon() as daemon, _suggesting_source(daemon, source):
@@ -133,6 +133,18 @@ def sync(
         else:
             with explaining_old_failure(daemon, invocation, awaited):
                 _sync_awaited(daemon, invocation, request, awaited, timeout)
+
+
+def _only_source(invocation: Invocation) -> str:
+    """Return the name of the cluster's single source. Raises UsageError if the user has to choose."""
+    with invocation.daemon() as daemon:
+        names = [source.name for source in daemon.call(STATUS, Empty()).sources]
+    if len(names) == 1:
+        return names[0]
+    message = "--retry, --rebuild, --commit and --stack require a source name"
+    if names:
+        message += f": one of {', '.join(names)}"
+    raise click.UsageError(message)
 
 
 def _supply_images(daemon: Daemon, invocation: Invocation, poll: SyncRequest, request: BuildsRequest, *, locally: bool) -> None:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from stackd.base.time import SECOND
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import CI
 
 ROLLS_BACK = "deploy: {update_config: {failure_action: rollback}}"
@@ -109,3 +109,15 @@ def test_stack_that_was_reverted_for_another_can_return_alone(tell):
         await team.wait(commit, 6)
 
     tell(story, reverts=True)
+
+
+def test_retry_needs_no_name_while_there_is_one_source(tell):
+    async def story(team):
+        await team.push(shop=app("app:2"))
+        await team.run("rollback shop --yes", 0)
+        assert "Retrying shop." in await team.run("sync --retry", 0)
+        await team.run("sync --wait --stack shop", 0)
+        await PlannedSource(team.manager, "staging").add(suffix="-staging")
+        assert "one of main, staging" in await team.run("sync --retry", 64)
+
+    tell(story)

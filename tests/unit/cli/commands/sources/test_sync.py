@@ -11,7 +11,7 @@ from stackd.api.rpc.method import Empty
 from tests.support.fakes.control_service import a_revision
 
 
-@pytest.mark.parametrize("line", ["main --stack shop", "--wait --stack shop", "main --wait --stack shop --adopt"])
+@pytest.mark.parametrize("line", ["main --stack shop", "main --wait --stack shop --adopt"])
 def test_misused_stack_option_changes_nothing(stackd, line):
     assert (stackd("sync", *line.split()).code, stackd.control.requests) == (64, [])
 
