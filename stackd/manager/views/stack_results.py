@@ -89,28 +89,33 @@ def _result_from_revisions(view: View, stack: str, revision: Revision) -> Findin
     if stack in revision.held:
         return rolled_back
     changes = [row for row in revisions_of(view, revision.source) if stack in (row.changed or ())]
-    if revision.kind.is_rollback or revision not in changes:
+    attempts = [row for row in changes if row.label == revision.label and not row.kind.is_rollback]
+    if revision.kind.is_rollback or not attempts:
         return OVERTAKEN
-    later = changes[changes.index(revision) + 1 :]
-    is_retried = any(row.label == revision.label and not row.kind.is_rollback for row in later)
-    if is_retried:
-        return OVERTAKEN
+    attempt = attempts[-1]
+    later = changes[changes.index(attempt) + 1 :]
     if later and later[0].kind.is_rollback:
         return rolled_back
-    if stack == _failed_stack(revision):
-        return Finding(CommitState(revision.state.value), f"{stack} did not converge")
+    if stack == _failed_stack(view, attempt):
+        return Finding(CommitState(attempt.state.value), f"{stack} did not converge")
     may_be_undone = any(row.kind.is_rollback for row in later)  # only releases record how far a rollback went
-    if revision.state is RevisionState.CONVERGED and not may_be_undone:
+    if attempt.state is RevisionState.CONVERGED and not may_be_undone:
         return CONVERGED
     return OVERTAKEN
 
 
-def _failed_stack(revision: Revision) -> str:
-    """Return the stack of the service that a revision's cause names, which may no longer exist, or ""."""
+def _failed_stack(view: View, revision: Revision) -> str:
+    """Return the stack of the service that a revision's cause names, or "" if that isn't certain.
+
+    Only the name is left of a removed service, and `a_b_web` fits both the stacks `a` and `a_b`.
+    """
     if revision.cause is None:
         return ""
-    candidates = [name for name in revision.stacks if revision.cause.service.startswith(f"{name}_")]
-    return max(candidates, key=len, default="")
+    service = view.service_named(revision.cause.service)
+    if service is not None and service.created_at <= revision.created_at:
+        return service.stack
+    candidates = [name for name in revision.changed or () if revision.cause.service.startswith(f"{name}_")]
+    return candidates[0] if len(candidates) == 1 else ""
 
 
 def rollback_of(history: Sequence[Release], release: Release) -> Release | None:

@@ -126,7 +126,7 @@ def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, mo
     tell(story)
 
 
-@pytest.mark.parametrize(("retried", "code"), [(["shop"], 0), (["blog"], 6), (["shop", "blog"], 7)])
+@pytest.mark.parametrize(("retried", "code"), [(["shop"], 0), (["blog"], 6), (["shop", "blog"], 0)])
 def test_result_of_an_expired_release_after_single_stacks_were_retried(tell, monkeypatch, retried, code):
     async def story(team):
         commit = await team.push(shop=app("app:2"), blog=app("app:2"))
@@ -179,5 +179,22 @@ def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
         await staging.sync()
         output = " ".join((await team.run("sync main --wait", 5)).split())
         assert f"newest commit of main, {commit[:12]}, is pending: waiting for staging" in output
+
+    tell(story)
+
+
+def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monkeypatch):
+    async def story(team):
+        def push(image, other):
+            return team.push(shop=app(image).replace("web:", "eu_api:"), shop_eu=app(other))
+
+        await push("app:1", "app:1")
+        commit = await push("bad", "app:2")
+        monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+        monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+        for version in range(3, 8):
+            await push(f"app:{version}", f"app:{version}")
+        await team.wait(commit, 5, "--stack shop")
+        await team.wait(commit, 7, "--stack shop_eu")
 
     tell(story)
