@@ -65,6 +65,8 @@ class ContentFetcher:
 
     async def _download(self, digest: str) -> None:
         async with self._download_slots:
+            if await asyncio.to_thread(self.store.has, digest):
+                return  # an earlier download ended while the caller was looking for the file
             await self._download_with_resume(digest)
 
     async def _download_with_resume(self, digest: str) -> None:

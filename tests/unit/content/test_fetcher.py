@@ -75,10 +75,29 @@ def test_content_fetcher_shares_one_download_even_if_the_first_caller_is_cancell
     async def scenario() -> None:
         fetcher = ContentFetcher(ContentStore(tmp_path), source.fetch)
         first, *others = [asyncio.create_task(fetcher.ensure_local(NAME)) for _ in range(5)]
-        await asyncio.sleep(2.5)
+        await asyncio.sleep(3.5)
         assert 0 < fetcher.store.received_bytes(NAME) < len(DATA)
         first.cancel()
         assert {path.read_bytes() for path in await asyncio.gather(*others)} == {DATA}
+
+    run(scenario())
+    assert source.requested_offsets == [0]
+
+
+def test_caller_that_looked_just_before_a_download_ended_requests_nothing(tmp_path, monkeypatch):
+    source = FlakySource(breaks_after=9)
+
+    async def disk_call(function, *arguments):
+        result = function(*arguments)
+        await asyncio.sleep(100 if asyncio.current_task().get_name() == "late" else 1)
+        return result
+
+    monkeypatch.setattr(asyncio, "to_thread", disk_call)
+
+    async def scenario():
+        fetcher = ContentFetcher(ContentStore(tmp_path), source.fetch)
+        late = asyncio.create_task(fetcher.ensure_local(NAME), name="late")
+        assert await fetcher.ensure_local(NAME) == await late
 
     run(scenario())
     assert source.requested_offsets == [0]
