@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitState
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView, CommitState
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
@@ -23,6 +23,7 @@ def explaining_old_failure(daemon: Daemon, invocation: Invocation, request: Comm
     try:
         yield
     except (RolloutFailed, RolledBack) as error:
+        result = None
         with suppress(StackdError):  # the failure matters more than its age
             result = daemon.call(COMMIT_RESULT, request)
             if result.failed_stack and result.failed_seconds_ago > (invocation.now() - started) / SECOND:
@@ -31,16 +32,21 @@ def explaining_old_failure(daemon: Daemon, invocation: Invocation, request: Comm
                 error.mark_as_old(f"{age} old", command)
         if not (request.commit or request.stacks):
             with suppress(StackdError):
-                for note in _undeployed_commits(daemon, request.source):
+                for note in _undeployed_commits(daemon, request.source, result):
                     error.extend_hint(note)
         raise
 
 
-def _undeployed_commits(daemon: Daemon, name: str) -> Iterator[str]:
-    """Say why each source's newest commit isn't deployed, because it may be the fix for the failure."""
+def _undeployed_commits(daemon: Daemon, name: str, known: CommitResultView | None) -> Iterator[str]:
+    """Say why each source's newest commit isn't deployed, because it may be the fix for the failure.
+
+    `known` is a result that the source `name` has just given.
+    """
     for source in selected_sources(daemon.call(STATUS, Empty()), name):
         if not source.seen:
             continue
-        result = newest_result(daemon, source)
+        result = known
+        if result is None or result.commit != source.seen:
+            result = newest_result(daemon, source)
         if result.state in (CommitState.BLOCKED, CommitState.PENDING):
             yield f"the newest commit of {source.name}, {result.commit[:12]}, is {result.state}: {result.message}"
