@@ -5,13 +5,10 @@
 # The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
 # folders run at once (five of long tests), each as a group with its own pytest. They don't use xdist, which kills its workers a
 # few seconds after Ctrl-C. A group's output appears when it ends, and the failures of all groups are listed again at the end.
-# Under .ci/run, which sets STACKD_RESUME, each group's pass is recorded, so that a failure repeats only its own group.
 #
 # Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
 # The script asks each pytest to stop, and waits until it has removed what it started (see tests/support/interruption.py).
 set -uo pipefail
-source "$(dirname "$0")/../.ci/passes"
-export -n STACKD_RESUME # some tests run this script
 pytest=$1
 shift
 parts=${*:-unit simulation integration}
@@ -27,23 +24,14 @@ at_once=3
 reports=$(mktemp -d)
 touch "$reports"/.{passed,failed}
 declare -A groups=() # process IDs by name
-declare -A passes=() test_folders=()
-kind=${STACKD_LONG:+long-}tests
 failed=0
 
-start() { # NAME FOLDERS COMMAND...: start a group in the background, as soon as there is room for it
+start() { # NAME COMMAND...: start a group in the background, as soon as there is room for it
   wait_until_at_most $((at_once - 1))
-  test_folders[$1]=$2
-  passes[$1]=
-  [ -z "${STACKD_RESUME:-}" ] || passes[$1]=$(pass_file "$kind-$1" "$2" 2>/dev/null)
-  if may_skip "${passes[$1]}"; then
-    echo "$1: passed for the same files on $(cat "${passes[$1]}")" >>"$reports/.passed"
-    return
-  fi
   echo "Starting $1"
   : >"$reports/$1"
   set -m # gives the job its own process group
-  "${@:3}" -m "$selection" --durations=5 >"$reports/$1" 2>&1 </dev/null &
+  "${@:2}" -m "$selection" --durations=5 >"$reports/$1" 2>&1 </dev/null &
   groups[$1]=$!
   set +m
 }
@@ -68,7 +56,6 @@ report() { # NAME: show the output of a group that has ended, and add its result
   unset "groups[$1]"
   if [ "$code" -eq 5 ] && grep -aq ' deselected' "$reports/$1"; then code=0; fi # a folder without tests of this kind
   [ "$code" -eq 0 ] || failed=$code summary=$reports/.failed
-  record_result "$code" "${passes[$1]}" "$kind-$1" "${test_folders[$1]}"
   cat "$reports/$1"
   { echo "$1: exit code $code"; grep -aE '^(FAILED|ERROR|SKIPPED) .*tests/|^=+ .* in [0-9.]+s' "$reports/$1"; } >>"$summary"
 }
@@ -91,9 +78,9 @@ trap 'exit 143' TERM
 
 # Every run tries the same Hypothesis examples, so that a release can't fail by chance. `make check` searches for new ones.
 parallel=(--numprocesses=auto --dist=loadfile --timeout=900 --hypothesis-profile=ci)
-[[ $parts != *unit* ]] || start unit '.*' "$pytest" "${parallel[@]}" "${unit[@]}"
+[[ $parts != *unit* ]] || start unit "$pytest" "${parallel[@]}" "${unit[@]}"
 # Simulations run in virtual time. At a lower priority, they don't delay the unit tests that run in real time.
-[[ $parts != *simulation* ]] || start simulation "${TEST_FOLDERS[simulation]}" nice -n 10 "$pytest" "${parallel[@]}" "${simulation[@]}"
+[[ $parts != *simulation* ]] || start simulation nice -n 10 "$pytest" "${parallel[@]}" "${simulation[@]}"
 wait_until_at_most 0
 
 if [[ $parts == *integration* ]]; then
@@ -102,9 +89,9 @@ if [[ $parts == *integration* ]]; then
     folder=${folder%/}
     [[ " ${covered[*]} " != *" $folder "* ]] || continue
     covered+=("$folder")
-    start "${folder##*/}" "${folder#tests/}" "$pytest" "$folder"
+    start "${folder##*/}" "$pytest" "$folder"
   done
-  start others '.*' "$pytest" tests "${covered[@]/#/--ignore=}"
+  start others "$pytest" tests "${covered[@]/#/--ignore=}"
   wait_until_at_most 0
 fi
 

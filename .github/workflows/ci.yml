@@ -1,4 +1,5 @@
 # Each job runs one stage of .ci/run. Tags and manual runs add the stages of `.ci/run release`.
+# The searches with new seeds are in searches.yml, and publishing doesn't wait for them.
 name: CI
 
 on:
@@ -30,7 +31,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lowest, current, targets, explore, untidy, age, seeds, soak, faults, long, vm]
+        stage: [lowest, current, targets, explore, untidy, age, long, vm]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}

@@ -1,4 +1,4 @@
-"""`.ci/run release` repeats exactly the stages that have failed, or whose files have changed."""
+"""`.ci/run` runs the stages of each set, and reports their failures."""
 
 import os
 import re
@@ -11,11 +11,12 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 
-pytestmark = pytest.mark.needs("git")
-
 STAGES = """
 SEARCHES=(explore)
 RELEASE=(test)
+DEFAULT=(test)
+SCHEDULED=(seeds)
+stage_seeds() { echo ran seeds; }
 install_base() { :; }
 install_test_programs() { :; }
 make() { :; }
@@ -31,9 +32,6 @@ def run(tmp_path):
     script = tmp_path / ".ci/run"
     before, after = script.read_text().split("\nstages=()\n")
     script.write_text(before + STAGES + after)
-    (tmp_path / ".gitignore").write_text("build\n")
-    (tmp_path / "module.py").touch()
-    subprocess.run("git init --quiet && git add --all", shell=True, cwd=tmp_path, check=True)
 
     def run(stage="release", during_test="", during_search=""):
         variables = {"PATH": os.environ["PATH"], "DURING_TEST": during_test, "DURING_SEARCH": during_search}
@@ -46,45 +44,17 @@ def stages_of(done):
     return sorted(line.split()[1] for line in done.stdout.splitlines() if line.startswith("ran "))
 
 
-@pytest.mark.parametrize(
-    ("change", "repeated"),
-    [
-        ("touch module.py build/output", []),
-        ("echo text >README.md", ["test"]),
-        ("echo text >module.py", ["explore", "test"]),
-        ("rm module.py", ["explore", "test"]),
-        ("chmod +x module.py", ["explore", "test"]),
-        ("mkdir stackd; touch stackd/errors.md", ["explore", "test"]),
-        ("mkdir -p tests/unit; touch tests/unit/test_a.py", ["test"]),
-        ("mkdir -p tests/explore; touch tests/explore/test_a.py", ["explore", "test"]),
-        ("mkdir -p tests/unit; touch tests/unit/conftest.py", ["explore", "test"]),
-        ("rm -rf .git", ["explore", "test"]),
-    ],
-)
-def test_change_repeats_the_stages_that_it_can_affect(run, tmp_path, change, repeated):
-    assert stages_of(run()) == ["explore", "test"]
-    subprocess.run(change, shell=True, cwd=tmp_path, check=True)
-    assert stages_of(run()) == repeated
+@pytest.mark.parametrize(("name", "stages"), [("fix", ["explore", "test"]), ("scheduled", ["seeds"])])
+def test_set_runs_its_stages(run, name, stages):
+    assert stages_of(run(name)) == stages
 
 
-def test_test_file_that_is_imported_affects_every_stage(run, tmp_path):
-    (tmp_path / "tests/unit").mkdir(parents=True)
-    (tmp_path / "tests/builder.py").write_text("from tests.unit.test_a import FILES")
-    run()
-    (tmp_path / "tests/unit/test_a.py").touch()
-    assert stages_of(run()) == ["explore", "test"]
-
-
-def test_named_stage_always_runs_and_its_failure_withdraws_the_pass(run):
-    run()
-    assert run("test", during_test="false").returncode == 1
-    assert stages_of(run()) == ["test"]
-
-
-def test_stage_whose_files_changed_meanwhile_has_not_passed(run, tmp_path):
-    run(during_test="touch README.md")
-    (tmp_path / "README.md").unlink()
-    assert stages_of(run()) == ["test"]
+def test_no_stage_with_a_new_seed_decides_a_release():
+    script = (ROOT / ".ci/run").read_text()
+    seeded = set(re.findall(r"^stage_(\w+).*\n  choose_seed", script, re.MULTILINE))
+    sets = dict(re.findall(r"^([A-Z]+)=\((.*)\)$", script, re.MULTILINE))
+    assert seeded == set(sets.pop("SCHEDULED").split())
+    assert seeded.isdisjoint(" ".join(sets.values()).split())
 
 
 def test_failed_run_ends_with_the_names_of_its_failed_tests(run, tmp_path):
@@ -99,22 +69,3 @@ def test_search_runs_beside_the_other_stages_at_the_lowest_priority_and_its_fail
     done = run(during_test="timeout 60 cat build/meeting", during_search='echo "niceness $(nice)" >build/meeting; exit 3')
     assert "niceness 19" in done.stdout
     assert done.returncode == 3
-    assert stages_of(run()) == ["explore"]
-
-
-def test_failed_group_of_tests_is_repeated_alone_also_after_its_test_was_corrected(run, tmp_path):
-    for folder in ("tests/integration/node", "tests/integration/web", "build"):
-        (tmp_path / folder).mkdir(parents=True)
-    script = Path(shutil.copy(ROOT / "tests/all.sh", tmp_path / "tests"))
-    script.write_text(re.sub("(?m)^longest=.*", "longest=()", script.read_text()))
-    program = tmp_path / "build/pytest"
-    program.write_text('#!/bin/sh\necho "ran $1"; [ -z "$STACKD_RESUME" ] && ! grep -qs wrong "$1/test_a.py"\n')
-    program.chmod(0o755)
-    command = "tests/all.sh build/pytest integration"
-
-    (tmp_path / "tests/integration/web/test_a.py").write_text("wrong")
-    assert "tests/integration/node" in stages_of(run(during_test=command))
-    assert stages_of(run(during_test=command)) == ["test", "tests/integration/web"]
-    (tmp_path / "tests/integration/web/test_a.py").write_text("right")
-    assert stages_of(run(during_test=command)) == ["test", "tests", "tests/integration/web"]
-    assert "tests/integration/node" in stages_of(run("test", during_test=command))

@@ -20,12 +20,19 @@ def test_ci_runs_every_documented_make_target():
     assert documented - set(re.findall(r"^ *make (?:-C \S+ )?([a-z-]+)", scripts, re.MULTILINE)) == set()
 
 
+def stages_of_workflow(file):
+    matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows" / file).read_text())
+    return {stage for matrix in matrices for stage in matrix.split(", ")}
+
+
 def test_github_workflow_and_the_release_run_cover_every_stage():
     listed = dict(re.findall(r"^  (\w+) +(.+)", subprocess.check_output([ROOT / ".ci/run", "--help"], text=True), re.MULTILINE))
     release = {*listed.pop("searches").split(), *listed.pop("release").split()} - {"searches"}
-    matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
-    assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"system"}
-    assert listed.keys() - release == {"system"}, "it runs the parts of `system` as stages of their own"
+    scheduled = set(listed.pop("scheduled").split())
+    del listed["fix"]
+    assert stages_of_workflow("ci.yml") == release
+    assert stages_of_workflow("searches.yml") == scheduled
+    assert listed.keys() - release - scheduled == {"system"}, "the parts of `system` run as stages of their own"
 
 
 @pytest.mark.needs("actionlint")
