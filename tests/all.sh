@@ -2,9 +2,9 @@
 # Usage: tests/all.sh PYTEST [PART...]. The parts are unit, simulation and integration; the default is all three.
 # Runs the tests that `make test` leaves out. With STACKD_LONG=1, only the tests marked `long` run.
 #
-# The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
-# folders run at once (five of long tests), each as a group with its own pytest. They don't use xdist, which kills its workers a
-# few seconds after Ctrl-C. A group's output appears when it ends, and the failures of all groups are listed again at the end.
+# The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so several
+# groups, each a pytest of its own, take their files from one queue (tests/support/file_queue.py). STACKD_SHUFFLE=SEED shuffles it.
+# A group's output appears when it ends, and the failures of all groups are listed again at the end.
 #
 # Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
 # The script asks each pytest to stop, and waits until it has removed what it started (see tests/support/interruption.py).
@@ -17,17 +17,15 @@ for part in $parts; do
 done
 unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore tests/age)
-longest=(tests/manual tests/integration/{explore,recovery,node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
 selection="not basic"
-at_once=3
-[ -z "${STACKD_LONG:-}" ] || selection=long at_once=5
+at_once=5
+[ -z "${STACKD_LONG:-}" ] || selection=long
 reports=$(mktemp -d)
 touch "$reports"/.{passed,failed}
 declare -A groups=() # process IDs by name
 failed=0
 
-start() { # NAME COMMAND...: start a group in the background, as soon as there is room for it
-  wait_until_at_most $((at_once - 1))
+start() { # NAME COMMAND...: start a group in the background
   echo "Starting $1"
   : >"$reports/$1"
   set -m # gives the job its own process group
@@ -36,9 +34,9 @@ start() { # NAME COMMAND...: start a group in the background, as soon as there i
   set +m
 }
 
-wait_until_at_most() { # COUNT: report groups as they end, and show the progress of the others on a terminal
+wait_for_groups() { # report groups as they end, and show the progress of the others on a terminal
   local name
-  while [ "${#groups[@]}" -gt "$1" ]; do
+  while [ "${#groups[@]}" -gt 0 ]; do
     [ ! -t 1 ] || for name in "${!groups[@]}"; do
       printf '%s %s  ' "$name" "$(grep -aoE '[0-9]+%\]$' "$reports/$name" | tail -1 | tr -d ']')"
     done
@@ -81,18 +79,19 @@ parallel=(--numprocesses=auto --dist=loadfile --timeout=900 --hypothesis-profile
 [[ $parts != *unit* ]] || start unit "$pytest" "${parallel[@]}" "${unit[@]}"
 # Simulations run in virtual time. At a lower priority, they don't delay the unit tests that run in real time.
 [[ $parts != *simulation* ]] || start simulation nice -n 10 "$pytest" "${parallel[@]}" "${simulation[@]}"
-wait_until_at_most 0
+wait_for_groups
 
 if [[ $parts == *integration* ]]; then
   covered=("${unit[@]}" "${simulation[@]}")
-  for folder in "${longest[@]}" tests/integration/[a-z]*/; do
-    folder=${folder%/}
-    [[ " ${covered[*]} " != *" $folder "* ]] || continue
-    covered+=("$folder")
-    start "${folder##*/}" "$pytest" "$folder"
+  folders=(tests/released) # first, because its files take longest
+  for folder in tests/[a-z]*/; do
+    [[ " ${covered[*]} ${folders[*]} " == *" ${folder%/} "* ]] || folders+=("${folder%/}")
   done
-  start others "$pytest" tests "${covered[@]/#/--ignore=}"
-  wait_until_at_most 0
+  mkdir "$reports/.queue"
+  for number in $(seq "$at_once"); do
+    STACKD_FILE_QUEUE=$reports/.queue start "integration-$number" "$pytest" "${folders[@]}"
+  done
+  wait_for_groups
 fi
 
 echo "Results of all groups:"

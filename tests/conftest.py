@@ -16,6 +16,7 @@ import hypothesis
 import pytest
 
 from tests.support.failure_list import FailureList
+from tests.support.file_queue import FileQueue
 from tests.support.interruption import Interruption
 from tests.support.needs import lack_of
 from tests.support.registry_isolation import disable_tag_resolution
@@ -58,6 +59,8 @@ _SLOW_FILES = tuple(Path(__file__).with_name("slow.txt").read_text().replace("--
 def pytest_configure(config: pytest.Config) -> None:
     if path := os.environ.pop("STACKD_FAILURE_LIST", ""):  # some tests start a pytest that is meant to fail
         config.pluginmanager.register(FailureList(path))
+    if folder := os.environ.pop("STACKD_FILE_QUEUE", ""):
+        config.pluginmanager.register(FileQueue(folder, os.environ.get("STACKD_SHUFFLE", "")))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -1,6 +1,8 @@
 """`tests/all.sh` runs each test file exactly once, and fails if any group fails. A shell script stands in for pytest."""
 
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -17,12 +19,12 @@ def run_all(tmp_path, script, *parts):
 
 def selects(arguments, file):
     folders = [str(folder) for folder in file.relative_to(ROOT).parents]
-    return any(folder in arguments for folder in folders) and not any(f"--ignore={folder}" in arguments for folder in folders)
+    return any(folder in arguments for folder in folders)
 
 
-def test_every_test_file_is_in_one_group_and_a_failed_group_stops_no_other(tmp_path):
+def test_every_test_file_is_in_one_part_and_a_failed_group_stops_no_other(tmp_path):
     done = run_all(tmp_path, 'echo pytest "$@"; [ "$1" != tests/released ]')
-    groups = [set(line.split()) for line in done.stdout.splitlines() if line.startswith("pytest ")]
+    groups = {frozenset(line.split()) for line in done.stdout.splitlines() if line.startswith("pytest ")}
     assert [file for file in ROOT.glob("tests/**/test_*.py") if sum(selects(group, file) for group in groups) != 1] == []
     assert done.returncode == 1
 
@@ -50,3 +52,29 @@ def test_run_selects_the_long_tests_or_those_that_make_test_leaves_out(tmp_path,
 def test_every_file_that_make_test_leaves_out_exists():
     files = (ROOT / "tests/slow.txt").read_text().replace("--ignore=", "").split()
     assert [file for file in files if not (ROOT / file).is_file()] == []
+
+
+SAMPLE = """
+import pytest
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_sample(number):
+    with open("log", "a") as log:
+        print(__name__, number, file=log)
+    assert __name__ != "test_c"
+"""
+
+
+@pytest.mark.parametrize(("groups", "seed"), [(2, ""), (1, "1")])
+def test_groups_of_one_queue_run_each_test_once_and_report_a_failure(tmp_path, groups, seed):
+    for name in "abcdef":
+        (tmp_path / f"test_{name}.py").write_text(SAMPLE)
+    (tmp_path / "queue").mkdir()
+    variables = os.environ | {"PYTHONPATH": str(ROOT), "STACKD_FILE_QUEUE": "queue", "STACKD_SHUFFLE": seed}
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest"]
+    runs = [subprocess.Popen(command, cwd=tmp_path, env=variables) for _ in range(groups)]
+    assert sum(run.wait() for run in runs) == 1
+    lines = (tmp_path / "log").read_text().splitlines()
+    assert sorted(lines) == [f"test_{name} {number}" for name in "abcdef" for number in (1, 2)]
+    if seed:
+        assert lines != sorted(lines)

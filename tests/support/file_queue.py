@@ -1,0 +1,52 @@
+"""A pytest plugin with which several independent runs share their test files.
+
+Each run collects the same tests, and takes the next file that no other has taken. Unlike xdist's workers, which are killed a
+few seconds after Ctrl-C, each has the time to remove what it started.
+"""
+
+import random
+from collections import defaultdict
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+
+
+class FileQueue:
+    """`folder` has a mark for each file that is taken. A `seed` shuffles the files."""
+
+    def __init__(self, folder, seed=""):
+        self._folder = Path(folder)
+        self._seed = seed
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtestloop(self, session):
+        if session.testsfailed:
+            raise session.Interrupted("errors during collection")
+        tests = self._own_tests(session.items)
+        test = next(tests, None)
+        while test is not None:
+            following = next(tests, None)
+            # Without a next item, pytest also ends the fixtures of the session, such as a folder's dockerd.
+            stays_in_folder = following is not None and following.path.parent == test.path.parent
+            session.config.hook.pytest_runtest_protocol(item=test, nextitem=following if stays_in_folder else None)
+            test = following
+        return True
+
+    def _own_tests(self, tests):
+        by_file = defaultdict(list)
+        for test in tests:
+            by_file[test.nodeid.partition("::")[0]].append(test)
+        files = list(by_file)
+        if self._seed:
+            random.Random(self._seed).shuffle(files)
+        for file in files:
+            if self._take(file):
+                yield from by_file[file]
+
+    def _take(self, file):
+        try:
+            (self._folder / quote(file, safe="")).mkdir()
+        except FileExistsError:
+            return False
+        return True
