@@ -1,4 +1,4 @@
-# Run the locked version of ruff on the staged files. `make quick` runs the slower checks.
+# Run the locked version of ruff on the staged files. `make test` runs the slower checks.
 repos:
   - repo: local
     hooks:

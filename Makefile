@@ -36,8 +36,8 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo lint quick test test-system test-long test-current test-lowest test-targets test-untidy test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak explore age commits mutants mutants-quick release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
+.PHONY: help env demo lint test test-system test-long test-current test-lowest test-targets test-untidy test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+  churn attack soak explore age commits mutants release-record cli-reference key-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 ##@ Get started
 
@@ -57,7 +57,7 @@ build/demo/.installed: pyproject.toml packaging/requirements.txt
 	touch $@
 
 test: lint       ## lint, and run the fast tests that need no privileges, with real deployments from git
-	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic @tests/basic.txt @tests/slow.txt $(ARGS)
+	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci -m basic $(ARGS)
 
 env: $(STAMP)    ## create the virtual environment in .venv
 
@@ -75,9 +75,6 @@ lint: $(STAMP)   ## check style, formatting, types and the import contracts
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-
-quick: lint      ## lint, and run all unit tests, a few simulations, the compatibility checks and one real deployment
-	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci @tests/quick.txt $(ARGS)
 
 check: lint      ## lint, and run the unit and property tests with new random examples
 	$(BIN)/pytest -q $(PARALLEL) tests/unit tests/property $(ARGS)
@@ -182,9 +179,6 @@ corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd, `docker stack deploy` and
 mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
 	$(BIN)/python -m tests.mutants.planted $(ARGS)
 	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60) $(GENERATED)
-
-mutants-quick: $(STAMP)  ## count the planted bugs that `make quick` detects (ARGS='--only TEXT')
-	$(BIN)/python -m tests.mutants.quick $(ARGS)
 
 ##@ Build
 

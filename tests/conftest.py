@@ -10,7 +10,6 @@ import gc
 import os
 import resource
 import signal
-from pathlib import Path
 
 import hypothesis
 import pytest
@@ -52,9 +51,6 @@ gc.set_threshold(20_000)
 
 _INTERRUPTION = Interruption()
 
-_BASIC_PATHS = tuple(Path(__file__).with_name("basic.txt").read_text().split())
-_SLOW_FILES = tuple(Path(__file__).with_name("slow.txt").read_text().replace("--ignore=", "").split())
-
 
 def pytest_configure(config: pytest.Config) -> None:
     if path := os.environ.pop("STACKD_FAILURE_LIST", ""):  # some tests start a pytest that is meant to fail
@@ -64,11 +60,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of `make test`: those in basic.txt and not in slow.txt that need nothing but git."""
-    if item.nodeid.startswith(_SLOW_FILES):
+    """Mark the tests of `make test`: the quick ones that need nothing but git."""
+    is_quick = item.nodeid.startswith(("tests/unit/", "tests/property/")) or item.get_closest_marker("quick")
+    if not is_quick or item.get_closest_marker("slow"):
         return
     needs = {need for mark in item.iter_markers("needs") for need in mark.args}
-    if item.nodeid.startswith(_BASIC_PATHS) and needs <= {"git"}:
+    if needs <= {"git"}:
         item.add_marker("basic")
 
 

@@ -9,7 +9,6 @@ trap 'rm -rf "$scratch"' EXIT
 make help
 make env
 make lint
-make quick ARGS='-k test_targets'
 make check ARGS='-k test_targets'
 make demo ARGS='--once --executor process'
 make cli-reference  # writes the same text again, since `make test` has checked that the page is current
@@ -31,7 +30,6 @@ make age DAYS=2
 make commits COUNT=1 ARGS='--commits 10'
 make mutants COUNT=1 ARGS='--seeds 1 --only "tasks are not spread"' \
   GENERATED='--only constraints --seeds 1 --processes 1 --tests tests/unit/engine/test_scheduling.py'
-make mutants-quick ARGS='--only "timers never fire"'
 make corpus CORPUS=tests/fixtures/oracle ARGS='-k test_corpus.py'  # the other corpus tests need many real stacks
 make churn CYCLES=3
 make chaos-raft DURATION=5

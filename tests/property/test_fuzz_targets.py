@@ -13,6 +13,8 @@ from stackd.takeover.swarm_types import Swarm, decode_response
 from tests.fuzz import entry_points, parsers
 from tests.fuzz.runner import folder_with
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_manager_survives_odd_values_at_its_entry_points(seed: int) -> None:

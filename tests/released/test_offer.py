@@ -19,6 +19,8 @@ from tests.released.offer_commands import command_facts
 from tests.released.offer_records import RecordCollector
 from tests.released.releases import RECORDED, RELEASES
 
+pytestmark = pytest.mark.quick
+
 CORRECTED = {
     "key services.*.x-stackd.drain, by default": "from a service's next deployment, drains follow its update order",
     "key x-stackd.drain, by default": "the same, for a whole stack",

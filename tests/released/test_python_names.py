@@ -10,6 +10,8 @@ import pytest
 from tests.released.python_names import public_names, why_broken
 from tests.released.releases import RECORDED, RELEASES
 
+pytestmark = pytest.mark.quick
+
 LOST_BEFORE_E7D1E62 = (
     "stackd.api.cluster:ClusterHandler",
     "stackd.api.control:ControlHandler",

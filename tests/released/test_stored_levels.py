@@ -16,6 +16,8 @@ from tests.released.facts import parse_facts
 from tests.released.offer_records import CALLED
 from tests.released.releases import PROJECT, RECORDED, RELEASES, recorded_level
 
+pytestmark = pytest.mark.quick
+
 
 def stored_types() -> set[Any]:
     """Return every record type and enum that occurs in the replicated state."""

@@ -12,6 +12,8 @@ import pytest
 
 from tests.simulation.scenario_script import run_script
 
+pytestmark = pytest.mark.quick
+
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 

@@ -77,6 +77,7 @@ def stable_lines(output: str) -> list[str]:
     return [line for line in lines if line and not re.search(r"up to date|hint:|on sale", line)]
 
 
+@pytest.mark.quick
 def test_demo_prints_what_the_readme_shows(environment: dict[str, str]) -> None:
     with demo(environment, free_port(), "--once") as running:
         output, _ = running.communicate(timeout=LIMIT_SECONDS)

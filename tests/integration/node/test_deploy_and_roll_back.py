@@ -1,6 +1,10 @@
-"""The shortest path through a real daemon, the CLI and real tasks. It needs no privileges, so `make quick` runs it anywhere."""
+"""The shortest path through a real daemon, the CLI and real tasks. It needs no privileges, so `make test` runs it anywhere."""
+
+import pytest
 
 from tests.support.builders.stack_files import workers
+
+pytestmark = pytest.mark.quick
 
 
 def test_stack_is_deployed_and_updated_and_a_crashing_release_is_rolled_back(plain_node):

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.node import RunningNode, free_port, http
+
+pytestmark = pytest.mark.quick
 
 
 def test_node_synced_with_a_directory_deploys_a_new_stack_file_and_rolls_out_an_edit(node: RunningNode) -> None:

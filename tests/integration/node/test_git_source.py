@@ -11,7 +11,7 @@ from tests.support.builders.stack_files import web
 from tests.support.hosts.node import RunningNode, free_port, http
 from tests.support.servers.recording_http import recording_server
 
-pytestmark = pytest.mark.needs("git")
+pytestmark = [pytest.mark.quick, pytest.mark.needs("git")]
 
 
 def test_git_source_deploys_valid_commits_and_ignores_invalid_ones(idle_node: RunningNode) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 
+import pytest
 from hypothesis import HealthCheck, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
@@ -19,6 +20,8 @@ from stackd.engine.state.status import NetworkStatus
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, Port, ServiceMode, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import addresses_in_use
+
+pytestmark = pytest.mark.slow
 
 NODES = 3
 NETWORKS = (

@@ -15,6 +15,8 @@ from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import FailureAction, Placement, ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
+pytestmark = pytest.mark.slow
+
 BY_USER = {"name": "shop_web", "principal": TEST_USER}
 
 

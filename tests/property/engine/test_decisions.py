@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 import msgspec
+import pytest
 from hypothesis import HealthCheck, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
@@ -35,6 +36,8 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+
+pytestmark = pytest.mark.slow
 
 NODES = 3
 SERVICES = ("web", "db")

@@ -45,6 +45,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import a_spec
 
+pytestmark = pytest.mark.slow
+
 NOW = Instant(1_700_000_000 * SECOND)
 CORE = 10**9
 

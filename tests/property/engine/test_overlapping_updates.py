@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import HealthCheck, assume, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
@@ -18,6 +19,8 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+
+pytestmark = pytest.mark.slow
 
 LIMITS = options(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

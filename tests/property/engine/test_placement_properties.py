@@ -3,6 +3,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -11,6 +12,8 @@ from stackd.engine.schedule.placement import NodeInfo, ReusableResources, TaskGr
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
+
+pytestmark = pytest.mark.slow
 
 CORE = 1_000_000_000
 

@@ -7,6 +7,7 @@ from collections import Counter
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,8 @@ from stackd.engine.schedule.placement import NodeInfo, TaskGroup
 from stackd.engine.state.resources import claim, minus, overlap, plus, returned, unreserved
 from stackd.spec.stack import GenericResource, Placement, Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, place
+
+pytestmark = pytest.mark.slow
 
 KINDS = ("fpga", "gpu")
 

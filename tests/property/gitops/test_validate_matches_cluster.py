@@ -15,6 +15,8 @@ from tests.support.builders.managed_cluster import STACK_KEY, play_managed, seal
 from tests.support.builders.sources import write
 from tests.unit.cli.conftest import stackd  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 SERVICE = {
     "depends_on": [["db"], ["databse"], {"db": {"condition": "service_completed_successfully"}}],
     "ports": [["80:80"], ["81:80"], [{"target": 80, "published": 80, "mode": "host"}]],

@@ -26,6 +26,8 @@ from tests.support.builders.managed_cluster import ADMIN, RECOVERY_KEY, ManagedC
 from tests.support.raft.memory_consensus import MemoryLog
 from tests.support.simulator.loop import run
 
+pytestmark = pytest.mark.slow
+
 WORDS, ROLES, LISTED = ("one", "two", "three"), (None, "viewer", "deployer", "admin"), (False, True)
 FACTS = {
     ("users.ann", "role"): ROLES,

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stackd.base.errors import StackdError
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
+
+pytestmark = pytest.mark.slow
 
 STACK_FILES = st.builds(
     lambda image, replicas, more: app(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -22,6 +23,8 @@ from stackd.net.desired_state import merge_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
 from tests.support.builders.manager import NODE, NOW, a_spec, a_spec_row
+
+pytestmark = pytest.mark.slow
 
 NETWORKS, SERVICES, TASKS = ("back", "front"), ("api", "db", "web"), [f"t{number}" for number in range(6)]
 OBSERVED = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.FAILED]

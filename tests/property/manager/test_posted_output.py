@@ -24,6 +24,8 @@ from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import VirtualClock
 
+pytestmark = pytest.mark.slow
+
 USES = {
     "environment": [{"A": "${PW}"}, ["PW"], {"URL": "postgres://app:${PW}@db/app"}],
     "command": [["run", "--password", "${PW}"], "run -p${PW} --fast", ["sh", "-c", "x" * 100 + " ${PW} " + "y" * 100]],

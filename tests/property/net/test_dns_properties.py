@@ -15,6 +15,7 @@ import dns.opcode
 import dns.rcode
 import dns.rdataclass
 import msgspec
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -24,6 +25,8 @@ from stackd.net.dns.resolver import error_response, resolve_query
 from stackd.net.dns.table import DnsTable, TaskDnsView
 from stackd.net.dns.table_files import DnsTableFiles
 from tests.support.builders.dns import a_member, a_network, a_query, a_service, a_table
+
+pytestmark = pytest.mark.slow
 
 VIEW = TaskDnsView(
     "shop",

@@ -6,12 +6,15 @@ import copy
 import random
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from stackd.base.ids import NetworkId
 from stackd.net.overlay.plan import ConfigureInterface, Veth, plan
 from tests.property.net.kernel_model import KernelModel
+
+pytestmark = pytest.mark.slow
 
 ENDPOINTS, NETWORKS = ("one", "two", "three"), tuple(map(NetworkId, ("back", "front", "third")))
 

@@ -7,12 +7,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import msgspec
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from stackd.raft.consensus import SnapshotView
 from tests.support.builders.raft import a_disk_with_a_log, a_member
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
+
+pytestmark = pytest.mark.slow
 
 Proposals = int
 """A test step: the number of concurrent proposals, or 0 to take a snapshot."""

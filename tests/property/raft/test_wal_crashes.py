@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,8 @@ from stackd.raft.frame import FileRecord, Kind
 from stackd.raft.recovery import RecoveredLog
 from tests.support.builders.raft import a_disk_with_a_log, open_log, read
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
+
+pytestmark = pytest.mark.slow
 
 SEGMENT_BYTES = 600
 """A small segment size, so that the generated histories span several segments."""

@@ -7,6 +7,8 @@ import pytest
 from tests.fuzz.stack_files import FuzzFailure, check, fuzz
 from tests.support.stack_files.mutated_stacks import STACK, Case
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.timeout(400)  # twenty seconds on an idle machine
 def test_mutated_stack_files_raise_only_errors_with_positions() -> None:

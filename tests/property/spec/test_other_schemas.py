@@ -3,6 +3,8 @@
 import json
 from random import Random
 
+import pytest
+
 from stackd.base.errors import SpecErrors
 from stackd.gitops.settings import read_settings
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
@@ -13,6 +15,8 @@ from stackd.spec.schema_check import editor_warnings
 from tests.fuzz.values import odd_json
 from tests.support.builders.managed_cluster import sealed
 from tests.support.stack_files.schema_documents import JUNK, Documents
+
+pytestmark = pytest.mark.slow
 
 SECRET = sealed("x").encode()
 BEYOND_SCHEMAS = {"spec.file.missing", "spec.file.escapes", "cluster.file.missing", "spec.duration.bad", "spec.size.bad"}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft7Validator
@@ -20,6 +21,8 @@ from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
 from tests.support.builders.spec import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain
 from tests.support.stack_files.schema_documents import JUNK, TEXTS, Documents, corrupted
+
+pytestmark = pytest.mark.slow
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
 ORACLE = Draft7Validator(SCHEMA)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
@@ -28,6 +29,8 @@ from tests.support.builders.spec import (
     problems_of,
 )
 from tests.support.stack_files.schema_documents import corrupted
+
+pytestmark = pytest.mark.slow
 
 TIMES = settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

@@ -11,6 +11,8 @@ from packaging.requirements import Requirement
 
 from stackd.daemon.packages import DAEMON_PACKAGES
 
+pytestmark = pytest.mark.slow
+
 WORKER = """
 import sys
 import stackd.cli.commands.host.daemon, stackd.cli.commands.host.up_output, stackd.daemon.listeners.docker, stackd.daemon.main

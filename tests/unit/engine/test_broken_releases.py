@@ -24,6 +24,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
+pytestmark = pytest.mark.slow
+
 START_FIRST, STOP_FIRST = UpdateOrder.START_FIRST, UpdateOrder.STOP_FIRST
 ONE_PER_NODE = Placement(max_per_node=1)
 

@@ -28,6 +28,8 @@ from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Pl
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.state_checks import check_transition
 
+pytestmark = pytest.mark.slow
+
 PASSED, UNJUDGED, FAILED = CanaryVerdict
 RESUME = PauseService(name="shop_web", principal=TEST_USER, resume=True)
 

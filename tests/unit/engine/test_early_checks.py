@@ -14,6 +14,8 @@ from stackd.manager.networks.endpoints import takes_traffic
 from stackd.spec.stack import Healthcheck, Mount, MountType, Route, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
+pytestmark = pytest.mark.slow
+
 CHECK = Healthcheck(test=("CMD", "true"), interval_ns=10 * SECOND)
 SERVE, RUN = EarlyCheck.SERVE, EarlyCheck.RUN
 

@@ -1,5 +1,7 @@
 """Tests that a crash loop leaves other events alone."""
 
+import pytest
+
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RecordAction
@@ -9,6 +11,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import RestartPolicy
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
+
+pytestmark = pytest.mark.slow
 
 
 def a_cluster():

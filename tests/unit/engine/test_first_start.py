@@ -8,6 +8,8 @@ from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Mount, MountType
 from tests.unit.engine.test_update_rule import Site
 
+pytestmark = pytest.mark.slow
+
 VOLUME = {"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)}
 
 

@@ -36,6 +36,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
+pytestmark = pytest.mark.slow
+
 
 def with_volume(image, name):
     mount = Mount(type=MountType.VOLUME, source=name, target="/data")

@@ -14,6 +14,8 @@ from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, afte
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_node, a_spec, on, once, settings
 from tests.support.builders.jobs import code_of, finished, next_minute, scheduled
 
+pytestmark = pytest.mark.slow
+
 SLOW = "never ends"
 MIGRATE = {"name": "shop_migrate", "principal": TEST_USER}
 WITH_DATABASE = replace(JOB, depends_on=(Dependency(service="db"),))

@@ -13,6 +13,8 @@ from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode
 from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 
 def scale(cluster: ToyCluster, replicas: int) -> None:
     cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER))

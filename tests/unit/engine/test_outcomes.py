@@ -31,6 +31,8 @@ from tests.support.state_checks.outcomes import check_outcomes
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revision_results import states
 
+pytestmark = pytest.mark.slow
+
 BRIEF = UpdateConfig(monitor_ns=3 * SECOND, progress_deadline_ns=20 * SECOND)
 ONE = settings(update=BRIEF)
 BRIEF_JOB = replace(JOB, update=BRIEF)

@@ -14,6 +14,8 @@ from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, se
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revert import a_cluster_with_source
 
+pytestmark = pytest.mark.slow
+
 
 def push(cluster, label, wanted=None, rounds=40, **images):
     """Deploy a commit that has these stacks, each with one service, and let it take its course."""

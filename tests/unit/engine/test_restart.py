@@ -16,6 +16,8 @@ from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 FIVE_SECONDS = Duration(5 * SECOND)
 
 

@@ -22,6 +22,8 @@ from stackd.manager.deploy.releases import _target_warnings, plan_stack_rollback
 from stackd.spec.digest import spec_digest
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 
+pytestmark = pytest.mark.slow
+
 
 def release(cluster, *, reverts=False, **images):
     cluster.deploy(*((name, a_spec(image), settings(1)) for name, image in images.items()), reverts=reverts)

@@ -28,6 +28,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import CRASHING, TEST_USER, ToyCluster, a_description, a_node, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 DEADLINE = Duration(30 * SECOND)
 NEARLY_ALL = Resources(nano_cpus=7 * 10**9)
 PORT = Port(target=80, published=8080, mode=PublishMode.HOST)

@@ -25,6 +25,8 @@ from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, Se
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, run_on
 
+pytestmark = pytest.mark.slow
+
 
 class Lookups:
     """Counts the rows that are read by key or by table scan."""

@@ -11,6 +11,8 @@ from stackd.spec.stack import Dependency, FailureAction, Port, PublishMode, Serv
 from tests.support.builders.dependencies import COMPLETED, HEALTHY, JOB, STARTED, a_job_spec
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, QUICK, TEST_USER, ToyCluster, a_spec, on, settings
 
+pytestmark = pytest.mark.slow
+
 DB, WORKER = "shop_db", "shop_worker"
 
 

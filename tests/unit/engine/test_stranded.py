@@ -25,6 +25,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import QUICK, TEST_USER, ToyCluster, a_description, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 
 def mounting(kind, source, image="v1"):
     spec = a_spec(image)

@@ -10,6 +10,8 @@ from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Resources, RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 
 def running(spec=None, wanted=None, **options):
     cluster = ToyCluster(**options)

@@ -28,6 +28,8 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
+pytestmark = pytest.mark.slow
+
 START_FIRST = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=0)
 ROLL_BACK = UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0)
 

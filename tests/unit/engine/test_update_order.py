@@ -30,6 +30,8 @@ from stackd.spec.stack import ExternalKind, FailureAction, FileRef, Mount, Mount
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after, deploy_with_migration
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_spec, settings
 
+pytestmark = pytest.mark.slow
+
 MONITORED = UpdateConfig(monitor_ns=Duration(5 * SECOND))
 JUST_ONE = settings()
 

@@ -11,6 +11,8 @@ from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Healthcheck, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, once, settings
 
+pytestmark = pytest.mark.slow
+
 CHECK = Healthcheck(test=("CMD", "true"))
 
 

@@ -11,6 +11,8 @@ from stackd.ingress.dns_hook import HookFailed
 from stackd.ingress.lexicon_child import without_credentials
 from tests.support.servers.route53 import OPTIONS, REFUSAL, route53
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line", ["auth_token=a$b#=", "--auth-token = 'a$b#='", 'export LEXICON_DESEC_AUTH_TOKEN="a$b#="'])

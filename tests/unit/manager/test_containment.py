@@ -50,6 +50,8 @@ from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 VIEW_FUNCTIONS = [
     function
     for found in pkgutil.iter_modules(views.__path__)

@@ -14,6 +14,8 @@ from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
 from tests.support.pki.certificates import Authority
 
+pytestmark = pytest.mark.slow
+
 
 def completes_handshake(listener: socket.socket, certificate: tuple[Path, Path]) -> bool:
     """Accept one TLS connection and close it. Return True if the client accepted the certificate."""

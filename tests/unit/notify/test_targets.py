@@ -11,6 +11,8 @@ from stackd.notify.message import Notification, body, document, title
 from stackd.notify.targets import deliver
 from tests.support.servers.recording_http import recording_server
 
+pytestmark = pytest.mark.slow
+
 FAILED = Notification(
     event="problem",
     subject="shop_web",

@@ -13,7 +13,11 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.unit.project.source import PACKAGE, Module, modules
+
+pytestmark = pytest.mark.slow
 
 DOCUMENT = PACKAGE / "cli" / "errors.md"
 

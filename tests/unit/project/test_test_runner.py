@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -47,11 +49,6 @@ def test_run_fails_for_an_unknown_part_a_killed_group_or_a_group_without_tests(t
 def test_run_selects_the_long_tests_or_those_that_make_test_leaves_out(tmp_path, monkeypatch, long, selection):
     monkeypatch.setenv("STACKD_LONG", long)
     assert f"-m {selection} " in run_all(tmp_path, 'echo "$@"', "unit").stdout
-
-
-def test_every_file_that_make_test_leaves_out_exists():
-    files = (ROOT / "tests/slow.txt").read_text().replace("--ignore=", "").split()
-    assert [file for file in files if not (ROOT / file).is_file()] == []
 
 
 SAMPLE = """

@@ -7,6 +7,8 @@ import pytest
 
 from tests.unit.project.source import PACKAGE, Module, modules
 
+pytestmark = pytest.mark.slow
+
 INSTEAD = {
     "desk": "handlers",
     "duty": "controller",

@@ -24,6 +24,8 @@ from stackd.raft.snapshot import CHUNK_BYTES
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
 from tests.support.raft.nodes import Host, Nodes
 
+pytestmark = pytest.mark.slow
+
 LARGE = bytes(range(256)) * 12 * 1024  # 12 chunks
 
 

@@ -16,6 +16,8 @@ from tests.support.builders.raft import a_disk_with_a_log, a_member, last_segmen
 from tests.support.raft.memory_disk import MemoryDisk, Operation, Step
 from tests.unit.raft.consensus_contract import SingleMemberContract, content, take_entries
 
+pytestmark = pytest.mark.slow
+
 
 class TestMemberAlone(SingleMemberContract):
     def storage(self) -> MemoryDisk:

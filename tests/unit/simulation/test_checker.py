@@ -25,6 +25,8 @@ from tests.support.simulator.history import play, simulate
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 SHOP = """
 def price(age):
     if age < 7:

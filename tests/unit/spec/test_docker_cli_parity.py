@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.stack_files.official_client import DELIBERATE, comparable, differences, our_bodies, our_config, read_yaml
 
+pytestmark = pytest.mark.slow
+
 FOLDERS = sorted(path.parent for path in (Path(__file__).parents[2] / "fixtures" / "oracle").glob("*/stack.yml"))
 
 

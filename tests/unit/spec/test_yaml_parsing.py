@@ -12,6 +12,8 @@ from stackd.spec.problems import Problems
 from stackd.spec.scalars import resolve
 from tests.support.builders.spec import EVERY_KEY, a_service, load, plain, problem_of, problems_of, service_file
 
+pytestmark = pytest.mark.slow
+
 
 def tree_of(text: str) -> object:
     problems = Problems()

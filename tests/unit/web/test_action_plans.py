@@ -19,6 +19,8 @@ from stackd.web.actions import ACTIONS, ActionParams, action_call, plan_action
 from tests.support.builders.live_manager import ANN, NODE, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 
+pytestmark = pytest.mark.slow
+
 JOB = "  report: {image: 'app:1', deploy: {mode: replicated-job}, x-stackd: {run: {schedule: by-hand}}}\n"
 SLOW = "deploy: {replicas: 2, update_config: {delay: 1h}}"
 PLANS = {

@@ -17,6 +17,8 @@ from tests.support.fakes.docker_socket import SECONDS, SHOP, DockerHost, FakeDoc
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 from tests.support.hosts.shared_state import command_lines
 
+pytestmark = pytest.mark.slow
+
 DEEP = "[" * 100_000
 
 

@@ -26,6 +26,8 @@ from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.keys import Purpose, RootKey
 from tests.support.simulator.loop import EPOCH, VirtualClock, run
 
+pytestmark = pytest.mark.slow
+
 BEGIN = Instant(1_800_000_000 * SECOND)
 
 

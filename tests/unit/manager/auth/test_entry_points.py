@@ -45,6 +45,8 @@ from tests.support.fakes.docker_socket import FakeDockerEngine
 from tests.support.fakes.remote_users import RemoteUsers, with_users
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 # TASK is a task that the Docker Engine doesn't have, EXEC an exec instance in it, and `there` a container of the Docker Engine.
 DOCKER = {
     "anyone": "GET /_ping",

@@ -31,6 +31,8 @@ from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.builders.spec import as_yaml, load
 from tests.support.simulator.loop import run
 
+pytestmark = pytest.mark.slow
+
 LIMIT = StackLimit(stacks=("shop", "shop-pr-*"), hosts=("*.pr.test",), allowed=("/srv/shop",))
 CI = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=LIMIT)
 DENIED, LIMITED = "api.access.denied", "policy.limit"

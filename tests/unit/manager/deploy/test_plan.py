@@ -27,6 +27,8 @@ from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 KEY = RootKey(bytes(KEY_BYTES))
 
 

@@ -24,6 +24,8 @@ from tests.support.builders.live_manager import LiveManager, play
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 KEY = RootKey(bytes(KEY_BYTES))
 SECRET = b"correct horse battery staple"
 EMPTY = Store().view

@@ -12,6 +12,8 @@ from tests.support.builders.routes import RoutedCluster, labelled
 from tests.unit.manager.ingress.test_labels import OFFICE, WEB
 from tests.unit.manager.ingress.test_listeners import a_shop, reached_during, release
 
+pytestmark = pytest.mark.slow
+
 SHAPES = {
     "priorities": "~routers.rN.rule=Host(`a.test`) && PathPrefix(`/Nx`)\n~routers.rN.priority=1N",
     "exclusions": "~routers.rN.rule=Host(`a.test`) && PathPrefix(`/Nx`) && !PathPrefix(`/Nx/y`)",

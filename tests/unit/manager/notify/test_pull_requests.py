@@ -23,6 +23,8 @@ from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.forge import TOKEN, forge_server
 from tests.support.simulator.loop import VirtualClock
 
+pytestmark = pytest.mark.slow
+
 KINDS = ("github", "gitlab", "gitea")
 
 

@@ -31,6 +31,8 @@ from tests.support.servers.recording_http import recording_server
 from tests.support.simulator.loop import VirtualClock
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 
 class Targets:
     """Fake notification targets that record what they receive. Targets in `broken` fail."""

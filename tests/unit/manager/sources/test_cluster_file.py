@@ -25,6 +25,8 @@ from tests.support.builders.live_manager import NODE, at_once
 from tests.support.builders.managed_cluster import ADMIN, RECOVERY_KEY, STACK_KEY, STAGING_KEY, play_managed, sealed
 from tests.support.builders.planned_source import PlannedSource, app
 
+pytestmark = pytest.mark.slow
+
 EVERYTHING = f"""
 settings:
   name: production

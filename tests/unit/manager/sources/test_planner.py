@@ -14,6 +14,8 @@ from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 THREE = {"blog.yaml": app(), "shop.yaml": app(), "wiki.yaml": app()}
 
 

@@ -34,6 +34,8 @@ from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import VirtualClock, run
 from tests.support.simulator.stacks import a_service, a_stack
 
+pytestmark = pytest.mark.slow
+
 TESTED, NEWER = (f"sha256:{digit * 64}" for digit in "12")
 
 

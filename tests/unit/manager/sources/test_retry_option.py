@@ -10,6 +10,8 @@ from stackd.base.time import SECOND
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import CI
 
+pytestmark = pytest.mark.slow
+
 ROLLS_BACK = "deploy: {update_config: {failure_action: rollback}}"
 
 

@@ -12,6 +12,8 @@ from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import app
 from tests.unit.manager.auth.test_stack_limits import CI
 
+pytestmark = pytest.mark.slow
+
 NO_KEY = "secrets: {key: {external: true}}"
 
 

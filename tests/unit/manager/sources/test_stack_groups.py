@@ -12,6 +12,8 @@ from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import MESSAGE, app
 from tests.unit.manager.sources.test_stack_promotion import BY_STACK, with_teams
 
+pytestmark = pytest.mark.slow
+
 ROLLS_BACK = "deploy: {update_config: {failure_action: rollback}}"
 APPROVALS = "stacks: {shop: {approval: manual}, blog: {approval: manual}}"
 

@@ -19,6 +19,8 @@ from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 
+pytestmark = pytest.mark.slow
+
 ENVIRONMENTS = "environments: {staging: {}, production: {}}\n"
 BY_STACK = ENVIRONMENTS + "promote: stack\non_error: skip-stack\n"
 APPROVED = BY_STACK.replace("production: {}", "production: {approval: manual}")

@@ -11,6 +11,8 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.task_state import TaskState
 from tests.support.builders.live_manager import NODE
 
+pytestmark = pytest.mark.slow
+
 LINE = {"defaults": "1.3"}
 DATA = {"volumes": ["data:/srv"]}
 PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}

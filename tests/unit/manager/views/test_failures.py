@@ -14,6 +14,8 @@ from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK, migrated_app
 from tests.unit.manager.notify.test_sender import Targets
 
+pytestmark = pytest.mark.slow
+
 
 async def blocks(team, command="status"):
     return re.findall(r"^(?:problem|warning).*(?:\n .*)*", await team.run(command, 0), re.MULTILINE)

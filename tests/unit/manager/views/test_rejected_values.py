@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.builders.planned_source import app
 
+pytestmark = pytest.mark.slow
+
 WARNING = "shop gets back what was rolled back in release 2: "
 
 

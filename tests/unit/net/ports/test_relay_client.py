@@ -15,6 +15,8 @@ import pytest
 from stackd.net.ports.relay_client import PortUnusable, RelayManager
 from stackd.net.ports.rules import PublishedPort
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_SECONDS = 10.0
 
 

@@ -24,6 +24,8 @@ from stackd.spec.stack import ContainerSpec
 from tests.support.builders.docker import a_context
 from tests.support.fakes.docker_engine import FakeEngine, fake_engine
 
+pytestmark = pytest.mark.slow
+
 IMAGE = "registry.example.org/shop:1"
 
 

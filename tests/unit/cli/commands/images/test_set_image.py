@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.builders.variables import decrypted, encrypted
 
+pytestmark = pytest.mark.slow
+
 WEB = "services:\n  web:\n    image: %s\n"
 TWO = "services:\n  web: {image: 'shop/web:1'}\n  api: {image: 'shop/api:1'}\n"
 

@@ -11,7 +11,7 @@ from tests.support.builders.sources import write
 from tests.support.builders.variables import RECIPIENT
 from tests.support.stack_files.repositories import STACK, Layout
 
-pytestmark = pytest.mark.needs("git")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
 
 NEEDY = """\
 services:
