@@ -19,6 +19,7 @@ def test_only_the_stack_that_waits_is_out_of_sync_until_it_is_deployed_or_its_ch
         await team.push(shop=app(), blog=app("app:2"))
         assert await unsynced(team) == {"blog": "out-of-sync"}
         await team.run("approve main --now --yes", 0)
+        await team.run("sync main --wait", 0)
         assert await unsynced(team) == {}
 
     tell(story, settings)
