@@ -21,6 +21,7 @@ from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env_overrides import EnvOverrides
 from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
@@ -29,6 +30,7 @@ from stackd.spec.misplaced_variables import report_misplaced
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
+from stackd.spec.omissions import warn_of_hidden_mounts, without_omitted
 from stackd.spec.problems import Problems
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base, WrittenService
@@ -130,6 +132,7 @@ class _Assembler:
         self._env_files: dict[tuple[tuple[str, ...], str, bool], dict[str, str]] = {}
         self.env_file_format = around.env_file_format
         self._services: dict[tuple[str, str, str], ServiceDocument | None] = {}
+        self._env_overrides = EnvOverrides()
         self._included: set[str] = set()
         self._values_left = MAX_EXTENDED_VALUES
         self._ports_left = MAX_PORTS
@@ -143,13 +146,14 @@ class _Assembler:
         roots = [root for root, _ in (first, *others)]
         for root in roots:
             self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
+            self._env_overrides.add_from(root, place.environment, self._problems)
         if self._as_compose:
             name = self._project_name(roots, place) + self._load_context.named_environment.suffix
             place = replace(place, environment=place.environment.with_default(compose_dialect.PROJECT_NAME, name))
         stack = self._stack_of(*first, place)
         for root, display_path in others:
             stack = self._overridden(stack, root, self._stack_of(root, display_path, place))
-        return with_defaults(stack)
+        return with_defaults(without_omitted(stack, self._problems))
 
     @property
     def _as_compose(self) -> bool:
@@ -171,6 +175,7 @@ class _Assembler:
     def _overridden(self, stack: StackDocument, root: Node, upper: StackDocument) -> StackDocument:
         """Merge an override file, whose YAML tree is `root` and whose content is `upper`, into `stack`."""
         lower = self._apply_merge_tags(stack, root)
+        warn_of_hidden_mounts(lower, upper, self._problems)
         merged = merge_stacks(lower, upper, as_compose=self._as_compose)
         if not self._as_compose:
             return merged
@@ -371,6 +376,7 @@ class _Assembler:
         node = _service_node(source.root, located.value.service)
         if node is not None:
             self.sources.add_base(service.path, node)
+        self._env_overrides.protect(service.name, self._env_overrides.protected(base.name))
         own = _service_node(file.root, service.name)
         lower = base if own is None else self._apply_merge_tags(base, own)
         return merge_services(lower, service, as_compose=self._as_compose)
@@ -425,7 +431,7 @@ class _Assembler:
             named = posixpath.join(file.context.folder, located.value.path)
             as_compose = self._as_compose and located.value.format != "raw"
             for path, text in self._env_texts(named, located, outside, is_required=located.value.required).items():
-                if path != named and as_compose:
+                if path != named and path.endswith(ENCRYPTED_SUFFIX) and as_compose:
                     earlier = {name: value for name, value in joined.items() if value is not None}
                     joined |= outside.encrypted.read(text, path, {**earlier, **outside.own}, self._problems)
                     continue
@@ -433,6 +439,9 @@ class _Assembler:
                 secret = encrypted.secret_of(path)
                 if secret in self.env_secrets:
                     secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
+        for name in self._env_overrides.protected(written.document.name):
+            joined.pop(name, None)
+        self._env_overrides.protect(written.document.name, written.document.environment)
         joined |= written.document.environment
         unset = (None,) if self._as_compose else (None, "")
         filled = {name: outside.get(name, value) if value in unset else value for name, value in joined.items()}
@@ -441,11 +450,29 @@ class _Assembler:
                 message = f'{written.document.path}: the variable "{name}" is not valid UTF-8'
                 place = self.sources.position(f"{written.document.path}.environment.{name}")
                 self._problems.error("spec.variable.encoding", message, place, ENCODING_HINT)
-        env_file = tuple(located.value for located in written.env_files)
+        env_file = tuple(self._overriding(located.value, file) for located in written.env_files)
         used = (*written.document.secrets, *secrets.values())
         return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
 
+    def _overriding(self, entry: EnvFileDocument, file: _File) -> EnvFileDocument:
+        path = self._env_overrides.path_for(posixpath.join(file.context.folder, entry.path))
+        return msgspec.structs.replace(entry, path=path or entry.path)
+
     def _env_texts(self, path: str, located: Located[object], known: Variables, *, is_required: bool) -> dict[str, FileText]:
+        """Return the files that an `env_file` entry stands for, in order, by path.
+
+        An overridden file's encrypted copy isn't among them, because it has the values of another environment.
+        """
+        override = self._env_overrides.path_for(path)
+        if override is None:
+            return self._with_copy(path, located, known, is_required=is_required)
+        texts = {}
+        data = self._optional(path)
+        if data is not None and self._fits_env_limit(data, located):
+            texts[path] = FileText(data, self._load_context.shown(path))
+        return texts | self._with_copy(override, located, known, is_required=is_required and data is None)
+
+    def _with_copy(self, path: str, located: Located[object], known: Variables, *, is_required: bool) -> dict[str, FileText]:
         """Return an env file and then its encrypted copy, by path. Either one is enough."""
         copy = known.files.encrypted_copy(path)
         data = self._read(path, located) if is_required and copy is None else self._optional(path)

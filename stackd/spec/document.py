@@ -228,6 +228,13 @@ class CanaryDocument(msgspec.Struct, frozen=True, kw_only=True):
     then: str = ""
 
 
+class OmitDocument(msgspec.Struct, frozen=True, kw_only=True):
+    """A service's `x-stackd.omit`: the container ports that aren't published, and the mounts that are left out."""
+
+    ports: tuple[Located[int], ...] = ()
+    volumes: tuple[Located[str], ...] = ()
+
+
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """A service's `x-stackd` section, which holds the stackd settings that the Compose format has no key for.
 
@@ -249,6 +256,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     docker_socket: str = ""
     confirm: tuple[str, ...] = ()
     env_file: str = ""
+    omit: OmitDocument | None = None
     canary: CanaryDocument | None = None
     dialect: str = ""
     when_missing: str = ""

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
-from stackd.spec.document import Extension, Located
+from stackd.spec.document import Extension, Located, OmitDocument
 from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
+from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
@@ -32,6 +33,9 @@ def read_stack_extension(value: Value) -> Extension:
     """Read the top-level `x-stackd` section, which sets defaults for all services."""
     fields = value.fields(keys.STACK_EXTENSION)
     env_file = fields.read("env_file", lambda field: field.choice((DOCKER_FORMAT, COMPOSE_FORMAT)), "")
+    if "env_overrides" in fields:  # only checked here: the assembler needs it before it reads the earlier files
+        for path in fields["env_overrides"].entries().values():
+            path.text()
     return replace(
         _common(fields),
         env_file=env_file,
@@ -62,9 +66,20 @@ def read_service_extension(value: Value) -> Extension:
         unless_silent=_unless_silent(update["unless_silent"]) if "unless_silent" in update else (),
         run=run,
         backup=backup,
+        omit=fields.read("omit", _omit, None),
         routes=routes,
         confirm=confirm,
         stops_before=fields.read("stops_before", Value.distinct_texts, None),
+    )
+
+
+def _omit(value: Value) -> OmitDocument:
+    fields = value.fields(keys.OMIT_EXTENSION)
+    ports: list[Value] = fields.read("ports", Value.distinct_items, [])
+    volumes: list[Value] = fields.read("volumes", Value.distinct_items, [])
+    return OmitDocument(
+        ports=tuple(Located(item.path, item.integer(1, LARGEST_PORT), item.node) for item in ports),
+        volumes=tuple(Located(item.path, item.text(), item.node) for item in volumes),
     )
 
 

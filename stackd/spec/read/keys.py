@@ -140,9 +140,11 @@ _PRUNE = "set prune in the repository's .stackd.yaml: stacks: {STACK: {prune: ma
 _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condition to the depends_on of later services"
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
+OMIT_EXTENSION = _keys("ports volumes")
+
 STACK_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket"
-    " defaults dialect env_file on_failure rehearse volumes",
+    " defaults dialect env_file env_overrides on_failure rehearse volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -152,7 +154,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup confirm on_failure route stops_before",
+    " backup confirm omit on_failure route stops_before",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
