@@ -37,14 +37,6 @@ _COMPOSE_ESCAPE = re.compile(r'\\([abfnrtv\\"$])')
 _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "v": "\v", "n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 """Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
-_STATEMENT = re.compile(
-    r"""^[ \t]*(?:\#.*|(?P<export>export[ \t]+)?(?P<name>[\w.\[\]-]+)[ \t]*"""
-    r"""(?:[=:](?:[ \t]*(?P<quoted>(?s:"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')))?(?P<rest>.*)|\#.*)?)\r*$""",
-    re.ASCII | re.MULTILINE,
-)
-_ESCAPE_OR_BREAK = re.compile(r"\\.|[\r\n]", re.DOTALL)
-_LONE_RETURN = re.compile(r"\r(?![\r\n])")
-
 
 def parse(
     text: FileText,
@@ -76,38 +68,6 @@ def parse(
         )
         return {}
     return _Reader(source, environment, fallback or {}, problems, as_compose).read()
-
-
-def on_single_lines(text: str) -> str:
-    """Rewrite an env file as SOPS needs it, with one NAME=VALUE or comment on each line. Compose reads the same values from it.
-
-    An empty value loses its quotes, so that it is visibly empty after encryption. Invalid lines stay as they are.
-    """
-    folded = _STATEMENT.sub(_on_single_line, _LONE_RETURN.sub("\n", text))
-    return "\n".join(lines_of(folded)).rstrip("\n") + "\n"
-
-
-def _on_single_line(statement: re.Match[str]) -> str:
-    if statement["name"] is None:
-        return statement[0].lstrip()
-    name = f"export {statement['name']}" if statement["export"] else statement["name"]
-    rest = statement["rest"]
-    if rest is None:
-        return f"# {statement[0].lstrip()}"  # it would take its value from the shell
-    quoted = statement["quoted"] or ""
-    if not quoted[1:-1] and not _COMMENT.sub("", rest).strip():
-        return f"{name}=\n{rest.strip()}".rstrip()
-    if "\n" in quoted and quoted.startswith("'"):
-        escaped = re.sub(r'[\\"$]', r"\\\g<0>", quoted[1:-1].replace("\\'", "'"))
-        quoted = f'"{escaped}"'
-    return f"{name}={_ESCAPE_OR_BREAK.sub(_escaped_break, quoted)}{rest}"
-
-
-def _escaped_break(found: re.Match[str]) -> str:
-    """Write a line break in double quotes as an escape. A backslash before it is literal, and so is doubled."""
-    if found[0][-1] not in "\r\n":
-        return found[0]
-    return found[0].encode("unicode_escape").decode()
 
 
 class _Reader:

@@ -80,7 +80,8 @@ class SopsDecryptor:
     def _stack(self, stack: StackSpec, who: KeyUser, problems: list[Problem]) -> StackSpec:
         if not stack.variable_files and not any(secret.encrypted for secret in stack.secrets):
             return stack
-        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who))
+        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who, single_lines=True))
+        env_files = {name for service in stack.services for name in env_file_secrets(service.task.container)}
         secrets = []
         try:
             variables.check_not_empty()
@@ -88,20 +89,20 @@ class SopsDecryptor:
             problems.append(_problem(error, stack.variable_files[0].path))
         for secret in stack.secrets:
             try:
-                data = self._content(secret, variables, who)
+                data = self._content(secret, variables, who, is_env_file=secret.name in env_files)
                 secrets.append(msgspec.structs.replace(secret, data=data, encrypted="", from_variables=False))
             except StackdError as error:
                 problems.append(_problem(error, split_key(secret.encrypted)[0]))
         return msgspec.structs.replace(stack, secrets=tuple(secrets), variable_files=())
 
-    def _content(self, secret: SecretSpec, variables: VariableValues, who: KeyUser) -> bytes:
+    def _content(self, secret: SecretSpec, variables: VariableValues, who: KeyUser, *, is_env_file: bool) -> bytes:
         if secret.from_variables:
             return variables.fill(secret.data.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if secret.encrypted:
-            return self._decrypt_cached(who, secret.data, *split_key(secret.encrypted))
+            return self._decrypt_cached(who, secret.data, *split_key(secret.encrypted), single_lines=is_env_file)
         return secret.data
 
-    def _decrypt_cached(self, who: KeyUser, encrypted: bytes, path: str, value: str = "") -> bytes:
+    def _decrypt_cached(self, who: KeyUser, encrypted: bytes, path: str, value: str = "", *, single_lines: bool) -> bytes:
         """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the usable age
         keys have changed.
         """
@@ -109,7 +110,7 @@ class SopsDecryptor:
         from stackd.security.sops.secret_value import secret_value
 
         keys = who.keys_in(self._view())
-        key_parts = (path, value, *(key.recipient for key in keys))
+        key_parts = (path, value, str(single_lines), *(key.recipient for key in keys))
         name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + encrypted).digest()
         if name in self._cache:
             self._cache.move_to_end(name)
@@ -119,7 +120,7 @@ class SopsDecryptor:
         if (data_key := file.data_key(identities(keys, self._sealer))) is None:
             error = _no_key(self._view(), file, who)
             raise StackdError(error.code, error.message, position=Position(path), hint=error.hint)
-        data = secret_value(file, data_key, value)
+        data = secret_value(file, data_key, value, single_lines=single_lines)
         digest = self._sealer.secret_digest(data)
         self._cache[name] = digest, self._sealer.seal_blob(data, digest)
         if len(self._cache) > CACHE_SIZE:

@@ -10,6 +10,7 @@ comments, order and layout are preserved, and an unchanged value keeps its ciphe
     metadata   the `sops` section: recipients, and the rules for which values are encrypted
     policy     the creation rules in `.sops.yaml`
     fidelity   the refusal of values that encryption would change
+    single_lines   values of several lines in env files
     env_warnings   likely mistakes in encrypted env files
     file       decrypting, encrypting and editing a whole file
 """

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from stackd.base.errors import Position, Problem, StackdError
+from stackd.security.sops.file import needs_single_lines
+from stackd.security.sops.single_lines import inexact_variables, names_with_several_lines
 from stackd.spec import dotenv, environment
 from stackd.spec.decoding import decoded
 from stackd.spec.load_context import FileText
-from stackd.spec.nodes import shortened
+from stackd.spec.nodes import SourceText, shortened
 from stackd.spec.problems import Problems
 
 _CODE = "spec.env_file.literal"
@@ -62,3 +66,13 @@ def compose_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
         position = Position(name, problem.position.line if problem.position else 0, 1)
         found.append(Problem(problem.code, message, position, hint, "warning"))
     return tuple(found)
+
+
+def rewriting_warnings(text: str, name: str) -> Iterator[str]:
+    """Yield a message for each variable that the encrypted env file `name` can't hold exactly, or can't hide completely."""
+    if needs_single_lines(SourceText(name, text)):
+        for variable, difference in inexact_variables(text):
+            yield f"{shortened(variable)} is not kept exactly: {difference}"
+        return
+    for variable in names_with_several_lines(text):
+        yield f"the further lines of {shortened(variable)} stay readable up to their =; write its line breaks as \\n"

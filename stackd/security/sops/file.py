@@ -36,9 +36,10 @@ from stackd.security.sops.fidelity import check_values_survive, written_values
 from stackd.security.sops.ini_format import INI
 from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
+from stackd.security.sops.single_lines import on_single_lines, with_line_breaks
 from stackd.security.sops.yaml_format import YAML
 from stackd.spec.decoding import decoded
-from stackd.spec.dotenv import VARIABLES_FILE, on_single_lines
+from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import SourceText
 
@@ -81,12 +82,40 @@ class EncryptedFile:
         self._document, self._format = _read(data, name)
         self.metadata = parse_metadata(self._document.section, name)
         names = [leaf.path for leaf in self._document.leaves]
-        self._is_binary = self._format is JSON and _format_from_name(name) is None and names == [(_BINARY_KEY,)]
+        self.is_binary = self._format is JSON and _format_from_name(name) is None and names == [(_BINARY_KEY,)]
 
     def value_names(self) -> set[str]:
         """Return the dotted paths of the scalar values, which are readable without a key."""
         times = Counter(leaf.path for leaf in self._document.leaves)
-        return {".".join(path) for path, count in times.items() if count == 1 and not self._is_binary}
+        return {".".join(path) for path, count in times.items() if count == 1 and not self.is_binary}
+
+    def entries(self) -> dict[str, list[Value | None] | None]:
+        """Return the stored values by name, with None for the encrypted ones."""
+        found = self._by_name(self._document)
+        return {name: None if any(map(_is_ciphertext, values)) else values for name, values in found.items()}
+
+    def entries_of(self, content: bytes) -> dict[str, list[Value | None]]:
+        """Return the values of a plain version of this file by name. Raises StackdError if it has another format."""
+        return self._by_name(self._parse(content))
+
+    def readable_names(self) -> set[str]:
+        """Return the names whose values are neither encrypted nor empty."""
+        filled = (leaf for leaf in self._document.leaves if leaf.value not in (None, ""))
+        return {self._name_of(leaf) for leaf in filled if not _is_ciphertext(leaf.value)}
+
+    def _by_name(self, document: SopsDocument) -> dict[str, list[Value | None]]:
+        found: dict[str, list[Value | None]] = {}
+        for leaf in document.leaves:
+            found.setdefault(self._name_of(leaf), []).append(leaf.value)  # the items of a list share a name
+        return found
+
+    def _name_of(self, leaf: Leaf) -> str:
+        """Return the dotted path of a value, the name of a variable, or "" in a file that is encrypted as a whole."""
+        if self.is_binary:
+            return ""
+        if self._format is DOTENV:
+            return leaf.path[0].strip().removeprefix("export ").strip()
+        return _dotted_path(leaf)
 
     def data_key(self, identities: Sequence[str]) -> bytes | None:
         """Return the symmetric key that encrypts this SOPS file's values, or None if none of the age private keys in
@@ -94,18 +123,22 @@ class EncryptedFile:
         """
         return age.decrypt(self.metadata.encrypted_keys, identities)
 
-    def open(self, key: bytes) -> DecryptedFile:
-        """Decrypt the SOPS file with `key`, the symmetric data key of its values, and verify its MAC.
+    def open(self, key: bytes, *, single_lines: bool = False) -> DecryptedFile:
+        """Decrypt the SOPS file with `key`, the symmetric data key of its values, and verify its MAC. With `single_lines`, the
+        values of an env file stay on one line each, as they are stored.
 
         Raises StackdError("secret.file.changed") if it was modified after encryption, or ("secret.file.unsupported").
         """
         decrypted = self._decrypt_parts(key)
         found = [(part.path, value) for part, value in decrypted if isinstance(part, Leaf) and value is not None]
-        if self._is_binary:
+        if self.is_binary:
             return DecryptedFile(secret_bytes(found[0][1]), {})
         times = Counter(path for path, _ in found)
         values = {".".join(path): secret_bytes(value) for path, value in found if times[path] == 1}
-        return DecryptedFile(self._plaintext(decrypted).encode(errors="surrogateescape"), values)
+        text = self._plaintext(decrypted)
+        if self._format is DOTENV and not single_lines:
+            text = with_line_breaks(text)
+        return DecryptedFile(text.encode(errors="surrogateescape"), values)
 
     def with_content(self, key: bytes, content: bytes, now: str) -> bytes:
         """Encrypt `content` as a new version of this SOPS file, with the same data `key`. Unchanged values keep their
@@ -123,8 +156,8 @@ class EncryptedFile:
             stored = self._stored_text(part)
             if value is not None and is_encrypted_value(stored):
                 known.setdefault(_ciphertext_cache_key(_associated_data_candidates(part)[0], part, value), stored)
-        new = _binary_document(content) if self._is_binary else _parse_plaintext(content, self.name, self._format)
-        if not self._is_binary:
+        new = self._parse(content)
+        if not self.is_binary:
             former = self._format.read(SourceText(self.name, self._plaintext(decrypted)))
             check_values_survive(new, self._format, self.metadata.rules, written_values(former))
         body, checksum = _encrypt_document(new, self._format, ValueCipher(key), self.metadata, now, known)
@@ -145,9 +178,14 @@ class EncryptedFile:
             )
             hint = "use SOPS: `sops updatekeys FILE`"
             raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
-        content = self.open(key).content
-        document = _binary_document(content) if self._is_binary else _parse_plaintext(content, self.name, self._format)
+        document = self._parse(self.open(key, single_lines=True).content)
         return _encrypt_new(document, self._format, recipients, now, rules or self.metadata.rules)
+
+    def _parse(self, content: bytes) -> SopsDocument:
+        """Parse a plain version of this file."""
+        if self.is_binary:
+            return _binary_document(content)
+        return _parse_plaintext(content, self.name, self._format)
 
     def _decrypt_parts(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
         """Decrypt every value and comment of the SOPS file and verify the file's MAC. Return each value or comment paired with
@@ -360,7 +398,7 @@ def _read(data: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
 def _parse_plaintext(content: bytes, name: str, file_format: FileFormat) -> SopsDocument:
     """Parse plaintext for encryption, and check that it has values and no `sops` key."""
     source = SourceText(name, decoded(content, name))
-    if file_format is DOTENV and _needs_single_lines(source):
+    if file_format is DOTENV and needs_single_lines(source):
         source = SourceText(name, on_single_lines(source.text))
     document = (JSON if file_format is YAML and _is_json(source.text) else file_format).read(source)
     if document.section_spans:
@@ -379,7 +417,7 @@ def is_variable_file(name: str) -> bool:
     return base == VARIABLES_FILE or name.endswith(VARIABLES_FILE + ENCRYPTED_SUFFIX)
 
 
-def _needs_single_lines(source: SourceText) -> bool:
+def needs_single_lines(source: SourceText) -> bool:
     """Return True if plaintext has Compose's syntax. A `.env` that SOPS can read stays as it is, since it may be literal."""
     if os.path.basename(source.file) != VARIABLES_FILE:
         return is_variable_file(source.file) or _format_from_name(source.file) is None
@@ -437,6 +475,10 @@ def _decrypt_comment(cipher: ValueCipher, comment: Comment) -> str | None:
             continue
         return text if len(text.splitlines()) <= 1 else None
     return None
+
+
+def _is_ciphertext(value: Value | None) -> bool:
+    return isinstance(value, str) and is_encrypted_value(value)
 
 
 def _dotted_path(leaf: Leaf) -> str:

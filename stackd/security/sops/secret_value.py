@@ -10,9 +10,9 @@ from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.nodes import nearest
 
 
-def secret_value(file: EncryptedFile, key: bytes, value: str) -> bytes:
+def secret_value(file: EncryptedFile, key: bytes, value: str, *, single_lines: bool = False) -> bytes:
     """Decrypt a file with its data `key`, and return its scalar `value`, or all of it if that is "". Raises StackdError."""
-    opened = file.open(key)
+    opened = file.open(key, single_lines=single_lines)
     data = opened.values.get(value) if value else opened.content
     if data is None:
         raise _no_value(value, opened.values)

@@ -11,6 +11,7 @@ import pytest
 
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
+from stackd.security.sops.plain_names import rules_with_plain
 
 pytestmark = pytest.mark.needs("sops")
 
@@ -87,3 +88,14 @@ def test_stackd_decrypts_and_edits_a_file_that_sops_encrypted(tmp_path: Path, na
     assert words(content.decode()) == words(FILES[name])
     path.write_bytes(file.with_content(key, content, NOW))
     assert words(sops("decrypt", path)) == words(FILES[name])
+
+
+def test_line_breaks_of_an_env_file_survive_an_edit_with_sops(tmp_path: Path) -> None:
+    path = tmp_path / ".env.production"
+    text = b"A=\"a\nb\"\nB='a\n$b'\nC='a\\nb'\nD=old\n"
+    path.write_bytes(encrypt(text, path.name, [RECIPIENT], NOW, rules_with_plain(())))
+    options = ("--input-type", "dotenv", "--output-type", "dotenv", path)
+    sops("set", *options, '["D"]', '"new"')
+    assert 'A="a\\nb"\n' in sops("decrypt", *options)
+    file = EncryptedFile(path.read_bytes(), path.name)
+    assert file.open(file.data_key([IDENTITY]) or b"").content == text.replace(b"old", b"new")

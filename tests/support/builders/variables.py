@@ -29,7 +29,7 @@ def encrypted_earlier(text: str) -> bytes:
 
 def decrypted(data: bytes, path: str) -> bytes:
     file = EncryptedFile(data, path)
-    return file.open(file.data_key([IDENTITY]) or b"").content
+    return file.open(file.data_key([IDENTITY]) or b"", single_lines=True).content
 
 
 def started(stack: StackSpec) -> ContainerSpec:

@@ -157,3 +157,18 @@ def test_plan_warns_about_likely_mistakes_in_an_encrypted_env_file_only() -> Non
         assert warning.message == "shop/app.env:2:1: the quotes become part of the value of B"
 
     play(story)
+
+
+def test_mounted_env_file_has_its_line_breaks_while_an_env_file_has_a_line_for_each_value() -> None:
+    text = b"KEY='a\nb'\nJSON='a\\nb'\n"
+    stack = "{services: {web: {image: app, env_file: .env.live, secrets: [file]}}, secrets: {file: {file: .env.live}}}"
+
+    async def story(manager: LiveManager) -> None:
+        data = encrypt(text, ".env.live", [await key_of(manager)], NOW)
+        await manager.apply(load(stack, files={".env.live": data}).spec)
+        digests = [secret.digest for secret in sorted(manager.view.secrets.values(), key=lambda secret: secret.name)]
+        variables, mounted = (manager.key.open_blob(manager.view.blobs.get(digest).data, digest) for digest in digests)
+        assert mounted == text
+        assert b'KEY="a\\nb"\n' in variables
+
+    play(story)
