@@ -53,20 +53,16 @@ class EncryptedVariable(NamedTuple):
     file: str
     placeholder: str
 
-    def report_misplaced(self, where: str, position: Position | None, problems: Problems) -> None:
-        """Report that the variable is used where its value must be known without a key."""
-        message = f"{where} cannot use ${{{self.name}}}, which is encrypted in {self.file}"
-        hint = (
-            f"if it isn't secret, run `stackd secret encrypt {shlex.quote(self.file)} --plain {self.name}`; "
-            "encrypted values work in environment, command, entrypoint, healthcheck.test and a secret's environment"
-        )
-        problems.error(MISPLACED, message, position, hint, subject=self.name)
+    @property
+    def plain_hint(self) -> str:
+        return f"if it isn't secret, run `stackd secret encrypt {shlex.quote(self.file)} --plain {self.name}`"
 
 
 class EncryptedVariables:
     """The encrypted env files that one stack has read, and the placeholders that stand for their values."""
 
     def __init__(self) -> None:
+        self.misplaced: set[EncryptedVariable] = set()
         self._files: dict[str, VariableFile] = {}
         self._values: dict[str, dict[str, str]] = {}
         self._variables: dict[str, EncryptedVariable] = {}
@@ -92,6 +88,16 @@ class EncryptedVariables:
 
     def used_in(self, text: str) -> list[EncryptedVariable]:
         return [self._variables[found[0]] for found in PLACEHOLDER.finditer(text) if found[0] in self._variables]
+
+    def report_misplaced(self, variable: EncryptedVariable, where: str, position: Position | None, problems: Problems) -> None:
+        """Report that a variable is used where its value must be known without a key."""
+        self.misplaced.add(variable)
+        message = f"{where} cannot use ${{{variable.name}}}, which is encrypted in {variable.file}"
+        hint = (
+            f"{variable.plain_hint}; "
+            "encrypted values work in environment, command, entrypoint, healthcheck.test and a secret's environment"
+        )
+        problems.error(MISPLACED, message, position, hint, subject=variable.name)
 
     def assume_not_empty(self, value: str) -> None:
         """Note that an expression such as `${NAME:?}` has taken `value` to have content, which only the leader can check."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
@@ -27,8 +27,8 @@ from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
 from stackd.spec.document import BuildDocument, StackDocument
 from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import reject_encrypted
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX, is_made_for_variables
+from stackd.spec.encrypted import reject_encrypted, secret_of, split_key
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX, EncryptedVariable, is_made_for_variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.path_problems import PathProblems
@@ -180,10 +180,28 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     if includes_defaults(defaults, OWN_VALUES_DEFAULTS):
         return _load_document(text, around, overrides, prefers_own=True)
     loaded = _load_document(text, around, overrides, skip_encrypted=True)
+    if misplaced := _misplaced_in_mounted_files(loaded):
+        again = _load_document(text, around, overrides, skip_encrypted=True, withheld=misplaced)
+        if not again.problems.codes and _unset_names(again) <= _unset_names(loaded):
+            loaded = again
     layers = (text, *(layer.text for layer in overrides if around.named_environment.name))
     if _needs_skipped_files(loaded, has_env_file=any(b"env_file" in layer for layer in layers)):
         return _load_document(text, around, overrides)
     return loaded
+
+
+def _misplaced_in_mounted_files(loaded: LoadedDocument) -> set[EncryptedVariable]:
+    """Return the variables that are used where none can be encrypted, and whose file the stack mounts as a secret.
+
+    In stackd 1.2 such a file was only a secret, and they came from `.env` or from their defaults.
+    """
+    secrets = (secret for key, secret in loaded.document.secrets.items() if secret.file and key != secret_of(secret.file))
+    mounted = {loaded.around.shown(split_key(secret.file)[0]) for secret in secrets}
+    return {variable for variable in loaded.environment.encrypted.misplaced if variable.file in mounted}
+
+
+def _unset_names(loaded: LoadedDocument) -> set[str]:
+    return {warning.subject for warning in loaded.problems.warnings() if warning.code == "spec.variable.unset"}
 
 
 def _needs_skipped_files(loaded: LoadedDocument, *, has_env_file: bool) -> bool:
@@ -200,19 +218,26 @@ def _needs_skipped_files(loaded: LoadedDocument, *, has_env_file: bool) -> bool:
     missing = {name for name in files.skipped if name not in loaded.environment}
     if any(secret.environment in missing for secret in loaded.document.secrets.values()):
         return True
-    unset = {warning.subject for warning in loaded.problems.warnings() if warning.code == "spec.variable.unset"}
-    return any(is_made_for_variables(files.skipped[name].text) for name in missing & unset)
+    return any(is_made_for_variables(files.skipped[name].text) for name in missing & _unset_names(loaded))
 
 
 def _load_document(
-    text: bytes, around: LoadContext, overrides: Sequence[FileText], *, skip_encrypted: bool = False, prefers_own: bool = False
+    text: bytes,
+    around: LoadContext,
+    overrides: Sequence[FileText],
+    *,
+    skip_encrypted: bool = False,
+    prefers_own: bool = False,
+    withheld: Set[EncryptedVariable] = frozenset(),
 ) -> LoadedDocument:
     from stackd.spec.assemble import assemble
     from stackd.spec.defaults import with_chosen_defaults
     from stackd.spec.resolve.stack import stack_name
 
     problems = Problems()
-    environment, looked_for = with_variable_files(around, problems, skip_encrypted=skip_encrypted, prefers_own=prefers_own)
+    environment, looked_for = with_variable_files(
+        around, problems, skip_encrypted=skip_encrypted, prefers_own=prefers_own, withheld=withheld
+    )
     around = replace(around, environment=environment, variable_files=(), merged=(around.file, *(one.file for one in overrides)))
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
     around = replace(around, env_file_format=COMPOSE_FORMAT if around.dialect == COMPOSE_DIALECT else assembled.env_file_format)
@@ -239,7 +264,7 @@ def _check_named_variables(document: StackDocument, variables: Variables, source
     uses = {f"configs.{key}.environment": config.environment for key, config in document.configs.items()}
     for where, name in {**uses, "the choice of profiles": "COMPOSE_PROFILES"}.items():
         for variable in variables.encrypted.used_in(variables.get(name, "")):
-            variable.report_misplaced(where, sources.position(where) or Position(variable.file), problems)
+            variables.encrypted.report_misplaced(variable, where, sources.position(where) or Position(variable.file), problems)
 
 
 def _exists(path: str, around: LoadContext) -> bool:

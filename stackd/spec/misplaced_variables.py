@@ -25,7 +25,7 @@ def report_misplaced(root: Node, encrypted: EncryptedVariables, problems: Proble
             where = f"a name in {where}"
         for variable in encrypted.used_in(text):
             scalar.broken = True
-            variable.report_misplaced(where, scalar.position(), problems)
+            encrypted.report_misplaced(variable, where, scalar.position(), problems)
 
 
 def structural_values(root: Node) -> Iterator[tuple[KeyPath, Scalar]]:

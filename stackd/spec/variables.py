@@ -7,7 +7,7 @@ encrypted files that it may have had then. They are *skipped*, and are used only
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 
 from stackd.base.errors import Position, StackdError
@@ -16,6 +16,7 @@ from stackd.spec.encrypted import is_encrypted
 from stackd.spec.encrypted_variables import (
     ENCRYPTED_SUFFIX,
     PLAIN_NAMES_PREFIX,
+    EncryptedVariable,
     EncryptedVariables,
     is_encrypted_dotenv,
     is_made_for_variables,
@@ -49,6 +50,8 @@ class VariableFiles:
     skipped_paths: set[str] = field(default_factory=set)
     skipped: dict[str, FileText] = field(default_factory=dict)
     """The skipped files, by the names of their variables."""
+    withheld: Set[EncryptedVariable] = frozenset()
+    """The encrypted variables that the stack takes from elsewhere, as it did in stackd 1.2."""
 
     def read(self, path: str) -> FileText | None:
         """Return an optional env file, unless it is skipped."""
@@ -75,6 +78,16 @@ class VariableFiles:
             self._skip(text)
             return None
         return text
+
+    def without_withheld(self, values: Mapping[str, str], file: str) -> dict[str, str]:
+        """Return the variables of an encrypted file that the stack gets, and warn of the others."""
+        kept = dict(values)
+        for variable in sorted(self.withheld):
+            if variable.file == file:
+                kept.pop(variable.name, None)
+                message = f"${{{variable.name}}} doesn't get its value from {file}, because it is needed without a key"
+                self.problems.warning(SHADOWED, message, Position(file), variable.plain_hint, subject=variable.name)
+        return kept
 
     def _skip(self, text: FileText) -> None:
         self.skipped_paths.add(text.file)
@@ -128,6 +141,7 @@ class Variables(Mapping[str, str]):
                 continue
             if is_encrypted_dotenv(text.text):
                 values = self.encrypted.read(text, path, {**found, **self.own}, problems)
+                values = self.files.without_withheld(values, text.file)
             else:
                 known = layered(self.outer, self.own, found)
                 values = dotenv.parse(text, known, problems, as_compose=as_compose, fallback=self.fallback)
@@ -173,13 +187,18 @@ class Variables(Mapping[str, str]):
 
 
 def with_variable_files(
-    around: LoadContext, problems: Problems, *, skip_encrypted: bool = False, prefers_own: bool = False
+    around: LoadContext,
+    problems: Problems,
+    *,
+    skip_encrypted: bool = False,
+    prefers_own: bool = False,
+    withheld: Set[EncryptedVariable] = frozenset(),
 ) -> tuple[Variables, frozenset[str]]:
     """Return the variables for a stack's first file, and the paths that were looked up in its directory.
 
     With `prefers_own`, the stack's files beat the environment of a source's daemon. Errors are added to `problems`.
     """
-    files = VariableFiles(around, problems, skip_encrypted)
+    files = VariableFiles(around, problems, skip_encrypted, withheld=withheld)
     paths = [dotenv.VARIABLES_FILE] if around.variable_files is None else []
     given = {}
     if name := around.named_environment.name:

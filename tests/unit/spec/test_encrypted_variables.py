@@ -155,3 +155,21 @@ def test_unreadable_copy_is_an_error_unless_an_older_release_may_have_ignored_it
     assert problem_of(service_file(), files={".env.enc": quoted}).code == "spec.variable.unavailable"
     assert problem_of(service_file(rest=NEW), files={".env.enc": b""}).code == "spec.variable.unavailable"
     assert from_source(service_file(), {".env.enc": b"Salted__"}) == ((), ["spec.variable.unavailable"])
+
+
+MOUNTS_COPY = """
+services: {web: {image: 'app:${MAJOR:-0}.$MINOR', environment: [PW], secrets: [env]}}
+secrets: {env: {file: ./.env.enc}}
+"""
+
+
+def test_stack_that_mounts_the_copy_takes_its_tag_from_where_it_did_before():
+    files = {".env": b"MINOR=1\nPW=laptop", ".env.enc": encrypted("MAJOR=2\nMINOR=2\nPW=own")}
+    loaded = load(MOUNTS_COPY, files=files)
+    assert (started(loaded.spec).image, started(loaded.spec).env) == ("app:0.1", ("PW=own",))
+    assert [warning.subject for warning in loaded.warnings if "--plain" in warning.hint] == ["MAJOR", "MINOR"]
+    assert problem_of(MOUNTS_COPY + NEW, files=files).code == "spec.variable.encrypted"
+
+
+def test_tag_that_only_the_mounted_copy_has_does_not_become_empty():
+    assert problem_of(MOUNTS_COPY, files={".env.enc": encrypted("MINOR=2")}).code == "spec.variable.encrypted"
