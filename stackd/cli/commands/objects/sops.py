@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import click
@@ -16,6 +17,7 @@ from stackd.base.errors import StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.environment_keys import current_key, describe_users, environment_option, public_keys
 from stackd.cli.commands.objects.recovery_key import set_up_recovery_key
+from stackd.cli.core.confirm import yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
@@ -99,6 +101,7 @@ def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first
 @click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
 @click.option("--recovery", is_flag=True, help="Encrypt a secret of the cluster file: for the recovery key, and no stack.")
 @environment_option
+@yes_option
 @host_option
 @pass_invocation
 def encrypt(
@@ -110,6 +113,7 @@ def encrypt(
     others: tuple[str, ...],
     recovery: bool,
     environment: str,
+    yes: bool,
 ) -> None:
     """Encrypt a file in place so that it can be committed to git.
 
@@ -120,6 +124,9 @@ def encrypt(
     .env.enc supplies the ${VARIABLES} of the stack beside it, and stands in for `env_file: .env`. When it is written again, it
     keeps its keys and its plain names.
 
+    Before --to replaces a file, the command names the values that would go or change, and asks if any would go. To change
+    single values, use `stackd secret edit`.
+
     A value that would change, such as an unquoted 0123, is refused.
 
     A file that is already encrypted is re-encrypted if its recipients have changed.
@@ -127,6 +134,8 @@ def encrypt(
     Use it in a stack like any other file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for a single value.
     """
     from stackd.cli.commands.objects.sops_files import EncryptOptions, encrypt_for_recipients, print_env_warnings, replace_file
+    from stackd.cli.commands.objects.sops_notices import confirm_replacement, print_notices, warn_of_plain_file
+    from stackd.spec.encrypted import is_encrypted
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")
@@ -136,6 +145,9 @@ def encrypt(
     content = read_file_or_stdin(path)
     options = EncryptOptions(others, RECOVERY if recovery else environment, plain, variables)
     data, recipients = encrypt_for_recipients(invocation, content, target, options)
+    in_place = path != "-" and os.path.realpath(path) == os.path.realpath(target)
+    if not in_place:
+        confirm_replacement(invocation, target, content, data, yes=yes)
     if data != content or to is not None:
         replace_file(target, data)
     print_env_warnings(content, target)
@@ -144,6 +156,9 @@ def encrypt(
         _print_users(invocation, recipients)
     if len(recipients) == 1 and not recovery:
         click.echo(f"If this one key is lost, nobody can read the file. {_SECOND_KEY.format(target)}", err=True)
+    print_notices(target, content, data)
+    if path != "-" and not is_encrypted(content):
+        warn_of_plain_file(Path(path), in_place=in_place)
 
 
 def _print_users(invocation: Invocation, recipients: tuple[str, ...]) -> None:
@@ -155,7 +170,7 @@ def _print_users(invocation: Invocation, recipients: tuple[str, ...]) -> None:
     click.echo("\n".join(lines), err=True)
 
 
-@click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit db.yaml"))
+@click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit .env.enc"))
 @click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
 @environment_option
 @host_option
@@ -176,6 +191,7 @@ def edit(invocation: Invocation, path: Path, environment: str) -> None:
         run_editor,
         sops_timestamp,
     )
+    from stackd.cli.commands.objects.sops_notices import print_notices
     from stackd.security.sops import file as sops
 
     if path.exists():
@@ -202,7 +218,8 @@ def edit(invocation: Invocation, path: Path, environment: str) -> None:
             click.echo(f"{path}: nothing was changed", err=True)
             return
         try:
-            replace_file(path, encrypt_text(text))
+            data = encrypt_text(text)
+            replace_file(path, data)
             break
         except StackdError as error:
             if not invocation.interactive:
@@ -212,3 +229,4 @@ def edit(invocation: Invocation, path: Path, environment: str) -> None:
                 raise
     print_env_warnings(text, path)
     click.echo(f"{path}: saved", err=True)
+    print_notices(path, text, data)

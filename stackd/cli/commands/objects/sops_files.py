@@ -169,8 +169,7 @@ def _check_plain(plain: Sequence[str], data: bytes, path: Path) -> None:
 
 def print_env_warnings(plaintext: bytes, path: Path) -> None:
     """Print the likely mistakes in an env file that has just been encrypted. Do nothing for other formats."""
-    is_env_file = path.name.lower().endswith(".env")
-    if is_encrypted(plaintext) or not (is_env_file or is_variable_file(str(path))):
+    if is_encrypted(plaintext) or not is_encrypted_dotenv(read_path(path)):
         return
     if is_variable_file(str(path)) or _is_in_compose_project(path):
         warnings = compose_warnings(plaintext, str(path))
