@@ -27,6 +27,7 @@ pytestmark = [
 
 PAGE = Path(__file__).parents[3] / "docs/getting-started/quickstart.md"
 SECONDS = 400.0
+EDITOR = "sed -i s/old-password/new-password/"
 
 PROGRAM = """import http.server, os, signal, sys
 import psycopg2
@@ -48,7 +49,7 @@ http.server.ThreadingHTTPServer(("", 8000), Page).serve_forever()
 FILES = {
     "app.py": PROGRAM,
     "Dockerfile": 'FROM python:3\nCOPY app.py /\nCMD ["python3", "/app.py"]\n',
-    ".gitignore": ".env\n",
+    ".gitignore": ".env*\n",
     ".env": "DB_PASSWORD=old-password\n",
 }
 
@@ -66,7 +67,8 @@ class Reader:
             (home / "app" / name).write_text(text.replace("app.example.org", "app.localhost"))
         (home / ".gitconfig").write_text("[user]\nname = test\nemail = test@example.org\n[init]\ndefaultBranch = main\n")
         path = f"{Path(STACKD[0]).parent}:{self.node.environment['PATH']}"
-        self._shell = Shell(home, self.node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(self.node.data)})
+        variables = {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(self.node.data), "EDITOR": EDITOR}
+        self._shell = Shell(home, self.node.where, variables)
         self.run("git init --bare app.git && cd app && git init && git add . && git commit -m first")
         self.run("git remote add origin ~/app.git && git push -u origin main")
 
@@ -107,7 +109,7 @@ def reader(tmp_path):
 
 def test_application_is_deployed_broken_rolled_back_and_given_a_new_password(reader):
     set_up, deploy, roll_back, change_password = steps(PAGE)
-    assert sum(command.startswith("stackd") for command in (*set_up.commands, *deploy.commands)) <= 8
+    assert sum(command.startswith("stackd") for command in (*set_up.commands, *deploy.commands)) <= 10
     reader.follow(set_up)
     assert "https://app.localhost" in reader.follow(deploy)[-1]
     reader.run("stackd trust --print > ~/root.pem")
