@@ -1,4 +1,4 @@
-"""What a revision does. It is derived from two stored fields, which only the record and its writers combine."""
+"""The kind of a revision. It is derived from two stored fields, which only the record and its writers combine."""
 
 from __future__ import annotations
 

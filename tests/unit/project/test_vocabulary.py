@@ -70,7 +70,7 @@ def messages(module):
 
 
 def test_messages_and_the_dashboard_have_one_word_for_waiting():
-    texts = [text for path, module in modules().items() if path.parts[0] != "simulation" for text in messages(module)]
+    texts = [text for module in modules().values() for text in messages(module)]
     texts += [text for path in PACKAGE.rglob("*.js") for text in re.findall(r"'(.*?)'", path.read_text()) if " " in text]
     assert list(filter(NOT_MOVING.search, texts)) == []
 
