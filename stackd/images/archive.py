@@ -35,9 +35,6 @@ _REFERENCE = "org.opencontainers.image.ref.name"
 tool.
 """
 
-_REFERRER_ANNOTATIONS = {"io.containerd.manifest.subject", "vnd.docker.reference.digest"}
-"""Annotations of an index entry that describes another image, such as a signature or an attestation."""
-
 
 class _DockerManifestEntry(msgspec.Struct, frozen=True, rename="pascal"):
     """An entry in the manifest.json of a `docker save` archive."""
@@ -166,9 +163,7 @@ class ImageArchive:
             paths += [saved.config for saved in listing]
         if "index.json" in self._members:
             paths += [f"blobs/sha256/{image_id}" for top in self._indexed_images() for image_id in self._ids(top)]
-        for config in map(self._read, paths):
-            if parse_json(config, Platform, "the image's config").os != "unknown":
-                yield config
+        yield from map(self._read, paths)
 
     def layer_offsets(self) -> Iterator[list[tuple[str, int]]]:
         """Yield the layers of each image in manifest.json, bottom first, each as its diff ID and the offset of its data."""
@@ -204,13 +199,11 @@ class ImageArchive:
         return self._read(f"blobs/sha256/{image_id}")
 
     def _indexed_images(self) -> list[Descriptor]:
-        """Return the entries of index.json that are images, as opposed to their signatures and attestations."""
-        entries = parse_json(self._read("index.json"), Manifest, "the archive's index").manifests
-        return [one for one in entries if not _REFERRER_ANNOTATIONS & (one.annotations or {}).keys()]
+        return parse_json(self._read("index.json"), Manifest, "the archive's index").images
 
     def _ids(self, top: Descriptor) -> Iterator[str]:
         manifest = parse_json(self._read(_blob_path(top)), Manifest, "the image manifest")
-        variants = [one for one in manifest.manifests if _blob_path(one) in self._members]  # `docker save` omits the rest
+        variants = [entry for entry in manifest.images if _blob_path(entry) in self._members]  # `docker save` omits the rest
         for one in (
             manifest,
             *(parse_json(self._read(_blob_path(variant)), Manifest, "the image manifest") for variant in variants),

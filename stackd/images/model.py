@@ -21,6 +21,9 @@ LAYERS_LIMIT = 127
 
 Digest = Annotated[str, msgspec.Meta(pattern=r"\Asha256:[0-9a-f]{64}\Z")]
 
+_REFERRER_ANNOTATIONS = {"io.containerd.manifest.subject", "vnd.docker.reference.digest"}
+"""Annotations of an index entry that describes another image, such as a signature or an attestation."""
+
 T = TypeVar("T")
 
 
@@ -44,6 +47,15 @@ class Descriptor(msgspec.Struct, frozen=True, rename="camel"):
     platform: Platform | None = None
     annotations: dict[str, str] | None = None
 
+    @property
+    def is_attestation(self) -> bool:
+        """Return True if this entry of an index only describes an image. Its config doesn't tell: since Docker 29.7, it is
+        empty.
+        """
+        if self.platform is not None and self.platform.os == "unknown":
+            return True
+        return not _REFERRER_ANNOTATIONS.isdisjoint(self.annotations or ())
+
 
 class Manifest(msgspec.Struct, frozen=True, rename="camel"):
     """An image manifest, or a multi-platform index if `manifests` is set."""
@@ -51,6 +63,11 @@ class Manifest(msgspec.Struct, frozen=True, rename="camel"):
     config: Descriptor | None = None
     layers: Annotated[tuple[Descriptor, ...], msgspec.Meta(max_length=LAYERS_LIMIT)] = ()
     manifests: tuple[Descriptor, ...] = ()
+
+    @property
+    def images(self) -> list[Descriptor]:
+        """Return the entries of an index without the signatures and attestations."""
+        return [entry for entry in self.manifests if not entry.is_attestation]
 
 
 class ImageHealthcheck(msgspec.Struct, frozen=True, rename="pascal"):
@@ -221,7 +238,7 @@ def select_manifest(manifests: Iterable[Descriptor], wanted: Platform, name: str
     """Return the manifest for the `wanted` platform from a multi-platform image index, preferring the newest compatible CPU
     variant. Raises StackdError("image.platform").
     """
-    known = [(one.platform, one) for one in manifests if one.platform is not None and one.platform.os != "unknown"]
+    known = [(entry.platform, entry) for entry in manifests if entry.platform is not None and not entry.is_attestation]
     newest = wanted.variant or _DEFAULT_VARIANTS.get(wanted.architecture, "")
     compatible = [
         (platform.variant, one)

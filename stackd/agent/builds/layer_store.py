@@ -74,9 +74,8 @@ class _ContainerdStore:
 
     def find(self, image_id: str) -> StoredImage:
         manifest = self._read_manifest(image_id)
-        variants = [entry for entry in manifest.manifests if entry.platform is None or entry.platform.os != "unknown"]
-        if len(variants) == 1:  # the others are attestations
-            manifest = self._read_manifest(variants[0].digest)
+        if len(manifest.images) == 1:
+            manifest = self._read_manifest(manifest.images[0].digest)
         if manifest.config is None:
             raise UnreadableStore(f"{image_id} is not one image")
         if not all(self.has(layer.digest) for layer in manifest.layers):
