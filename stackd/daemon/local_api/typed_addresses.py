@@ -10,7 +10,8 @@ import msgspec
 from stackd.api.transport.address_probes import receive_probes
 from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.api.transport.join_protocol import JoinResponse, manager_answers
-from stackd.daemon.roles.traffic_address import cluster_ip_version, interface_addresses, observe_host
+from stackd.daemon.roles.listen_addresses import interface_addresses
+from stackd.daemon.roles.traffic_address import cluster_ip_version, observe_host
 from stackd.daemon.state.identity import AdvertisedHost, Identity
 
 

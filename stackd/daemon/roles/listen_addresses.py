@@ -17,7 +17,9 @@ from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.base.errors import Refused
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import NodeWarning
+from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel.default_routes import default_source
+from stackd.net.kernel.netlink import Netlink
 
 ALL_INTERFACES = "0.0.0.0"
 """The default listen address. Managers serve other hosts, and certificates control access."""
@@ -100,7 +102,22 @@ def is_local_address(host: str) -> bool:
             probe.bind((host, 0))
         except OSError:
             return False
-    return True
+    return not _is_only_borrowed(host)
+
+
+def _is_only_borrowed(host: str) -> bool:
+    """Return True for an address that the host has lost, but that the routing mesh's device still has."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        return host == _address_of(probe, MESH_DEVICE) and host not in interface_addresses()
+
+
+def interface_addresses() -> set[str]:
+    """Return the host's IP addresses. The routing mesh's device only borrows the node's address, so it doesn't count."""
+    with Netlink() as netlink:
+        mesh = 0
+        with contextlib.suppress(OSError):
+            mesh = socket.if_nametoindex(MESH_DEVICE)
+        return {str(address.ip) for index, address in netlink.addresses() if index != mesh}
 
 
 def remember_local_address(data_dir: DataDir) -> None:
@@ -159,9 +176,11 @@ def own_address() -> str:
 
 
 def _addresses(probe: socket.socket) -> Iterator[str]:
-    """Yield the IPv4 address of each interface, except for the loopback and Docker's bridges, which no other host reaches."""
+    """Yield the IPv4 address of each interface, except the loopback, Docker's bridges and the routing mesh's device."""
     for _, name in socket.if_nameindex():
-        address = "" if _DOCKER_BRIDGE.fullmatch(name) else _address_of(probe, name)
+        if name == MESH_DEVICE or _DOCKER_BRIDGE.fullmatch(name):
+            continue
+        address = _address_of(probe, name)
         if address and not ipaddress.ip_address(address).is_loopback:
             yield address
 

@@ -8,18 +8,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
 from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.base.errors import Refused
-from stackd.daemon.roles.listen_addresses import own_address
+from stackd.daemon.roles.listen_addresses import interface_addresses, own_address
 from stackd.daemon.state.identity import AdvertisedHost, Identity
 from stackd.engine.state.node_addresses import usable_address
 from stackd.engine.state.values import NodeWarning
-from stackd.net.constants import MESH_DEVICE
-from stackd.net.kernel.netlink import Netlink
 
 ADVERTISE_UNUSED = "daemon.advertise.unused"
 
@@ -96,15 +93,6 @@ def cluster_ip_version(managers: Sequence[str]) -> int:
     """Return 6 if all managers that advertise an IP address have an IPv6 one, 4 if one has IPv4, and 0 if all have names."""
     versions = {ip_version(ManagerAddress.parse(address).host) for address in managers}
     return min(versions - {0}, default=0)
-
-
-def interface_addresses() -> set[str]:
-    """Return the host's IP addresses. The routing mesh's device only borrows the node's address, so it doesn't count."""
-    with Netlink() as netlink:
-        mesh = 0
-        with suppress(OSError):
-            mesh = socket.if_nametoindex(MESH_DEVICE)
-        return {str(address.ip) for index, address in netlink.addresses() if index != mesh}
 
 
 def _obstacle(known: AdvertisedHost) -> tuple[str, str] | None:

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import json
 from functools import partial
+from ipaddress import IPv4Interface
 
 import pytest
 
 from stackd.api.cluster import CLUSTER_INFO
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
+from stackd.daemon.roles.listen_addresses import is_local_address, own_address
 from stackd.engine.state.values import Role
+from stackd.net.constants import MESH_DEVICE
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.netlink import Netlink
 from tests.support.builders.idle_stack import deploy, running
 from tests.support.hosts.cluster import PORT, Cluster, ClusterNode, cluster_of
 
@@ -123,3 +128,21 @@ def test_a_context_file_learns_of_a_new_manager_and_a_token_warns(cluster: Clust
     assert f"lacks the managers at {second.address}" in first.cli("service", "ls", "--context", token).err
     assert "warning" not in first.cli("service", "ls", "--context", file).err
     assert json.loads(file.read_text())["managers"] == [first.address, second.address]
+
+
+def test_an_address_that_only_the_routing_mesh_still_has_is_gone() -> None:
+    def change_address() -> None:
+        with Netlink() as netlink:
+            uplink = netlink.add_bridge("eth0", bytes.fromhex("020000000001"))
+            mesh = netlink.add_bridge(MESH_DEVICE, bytes.fromhex("020000000002"))
+            for index in (uplink, mesh):
+                netlink.add_address(index, IPv4Interface("10.213.0.1"))
+                netlink.set_up(index)
+            assert is_local_address("10.213.0.1")
+            netlink.add_address(uplink, IPv4Interface("10.213.0.7"))
+            netlink.delete_address(uplink, IPv4Interface("10.213.0.1"))
+        assert not is_local_address("10.213.0.1")
+        assert own_address() == "10.213.0.7"
+
+    with namespaces.anonymous() as descriptor:
+        namespaces.inside(f"/proc/self/fd/{descriptor}", change_address)
