@@ -27,6 +27,7 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.loose_pins import HOST_FOLDERS, PIN_IMAGE
 from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.mounts import is_node_local
 from stackd.spec.path_problems import PathProblems
@@ -77,6 +78,8 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
     """
     meant = stack.services[service.name]
     written = _written_mounts(meant)
+    if not includes_defaults(line, "1.3"):
+        service = _with_loose_pin(service, PIN_IMAGE, True)
     service = _with_extension(service, executor=CONTAINER, pin_image=True)
     if written and service.extension.when_lost == WhenLost.RESTORE:
         service = _with_extension(service, fence=True)
@@ -86,7 +89,7 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
         is_pinned = service.extension.host_folders == HostFolders.LOCAL
         service = _with_correction(service, "logs_and_caches", LogsAndCaches.DATA if is_pinned else LogsAndCaches.DISPOSABLE)
     if any(one.type == MountType.BIND for one in written):
-        service = _with_extension(service, host_folders=HostFolders.LOCAL.value)
+        service = _with_loose_pin(service, HOST_FOLDERS, HostFolders.LOCAL.value)
     if service.deploy.restart_policy is None or service.deploy.restart_policy.delay is None:
         service = _with_extension(service, max_restart_delay=MAX_RESTART_DELAY)
     if mode_of(meant) in JOB_MODES:
@@ -160,6 +163,14 @@ def _with_correction(service: ServiceDocument, name: str, value: str | bool) -> 
         return service
     written = value.value if isinstance(value, Enum) else value
     extension = replace(service.extension, corrections=(*service.extension.corrections, name), **{name: written})
+    return replace(service, extension=extension)
+
+
+def _with_loose_pin(service: ServiceDocument, name: str, value: str | bool) -> ServiceDocument:
+    """Fill in an omitted key, and note that the file hasn't asked for it."""
+    if getattr(service.extension, name) != getattr(Extension(), name):
+        return service
+    extension = replace(service.extension, loose_pins=(*service.extension.loose_pins, name), **{name: value})
     return replace(service, extension=extension)
 
 

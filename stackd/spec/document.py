@@ -274,6 +274,8 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     members: str = ""
     corrections: tuple[str, ...] = ()
     """Not a key of the file: see `ServiceSpec.corrections`."""
+    loose_pins: tuple[str, ...] = ()
+    """Not a key of the file: see `ServiceSpec.loose_pins`."""
     wait_for_ports: bool | None = None
     hold_connections: bool | None = None
     on_failure: str = ""

@@ -49,6 +49,8 @@ class FoundFolder(NamedTuple):
     kind: FolderKind
     filesystem: Filesystem | None = None
     real_path: str = ""
+    mount_point: str = ""
+    """For an absent folder, that of the filesystem on which it would be created."""
 
 
 async def find_folder(path: str) -> FoundFolder:
@@ -70,6 +72,8 @@ def _inspect(path: str) -> FoundFolder:
     filesystems = _filesystems()
     if is_shared(real_path, filesystems):
         return FoundFolder(FolderKind.OTHER)
+    if kind is FolderKind.ABSENT:
+        return FoundFolder(kind, mount_point=_as_text(_mount_point_of(real_path, filesystems)))
     if kind is not FolderKind.LOCAL:
         return FoundFolder(kind)
     link_target = _as_text(real_path) if real_path != path else ""

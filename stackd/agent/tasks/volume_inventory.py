@@ -16,6 +16,7 @@ from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
+from stackd.engine.state.filesystems import Filesystem
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.util.retry import wait_event
 
@@ -80,7 +81,10 @@ class VolumeInventory:
         for path in filter(is_folder, names):
             folder = await self._volumes.find_folder(path)
             state = DiskState.ABSENT if folder.kind is FolderKind.ABSENT else DiskState.OPAQUE
-            found.append(FoundCopy(name=path, state=state, filesystem=folder.filesystem, real_path=folder.real_path))
+            filesystem = folder.filesystem
+            if folder.mount_point and path in self._expected and self._expected[path].accepts_blank_disk:
+                filesystem = Filesystem(mount_point=folder.mount_point)
+            found.append(FoundCopy(name=path, state=state, filesystem=filesystem, real_path=folder.real_path))
         return found
 
     async def first_report(self, *, can_inspect: bool) -> tuple[FoundCopy, ...] | None:

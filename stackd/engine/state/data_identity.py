@@ -12,7 +12,7 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.filesystems import Filesystem, is_disk_missing
+from stackd.engine.state.filesystems import Filesystem, is_disk_missing, is_mounted
 
 DATA_IDENTITY_LEVEL = 7
 """Cluster feature level from which the identity of data is stored, and written to the nodes' disks."""
@@ -56,6 +56,7 @@ class FoundCopy(Record):
     """A node's report of what its disk has under a volume's name. `written_at` is the latest change of its top directories.
 
     A host folder has a `filesystem` if the node can read it, and a `real_path` if its own path leads through a link.
+    An absent one has the filesystem that it would be on, but only if it accepts a blank disk.
     """
 
     needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
@@ -96,6 +97,7 @@ class ExpectedCopy(Record):
     - `filesystem`: where a host folder's data was last seen.
     - `feature_level`: the cluster's. A node answers each changed expectation with a report, so an upgraded cluster gets the
       fields that it couldn't store before.
+    - `accepts_blank_disk`: a host folder needs its disk, but not its content.
     """
 
     name: str
@@ -104,12 +106,15 @@ class ExpectedCopy(Record):
     is_disputed: bool = False
     filesystem: Filesystem | None = None
     feature_level: int = 0
+    accepts_blank_disk: bool = False
 
 
 def find_mismatch(expected: ExpectedCopy, found: FoundCopy) -> Mismatch | None:
     """Return how a disk contradicts the cluster's record, or None if tasks may use the copy."""
     confirmed, mark = expected.confirmed, found.mark
     if expected.mark is not None and confirmed is None:
+        return None
+    if expected.accepts_blank_disk and is_mounted(expected.filesystem, found.filesystem):
         return None
     if found.state is DiskState.ABSENT or is_disk_missing(expected.filesystem, found.filesystem):
         return Mismatch.MISSING

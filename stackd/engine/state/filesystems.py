@@ -26,6 +26,11 @@ def is_unmounted(recorded: Filesystem | None, found: Filesystem | None) -> bool:
     return PurePosixPath(found.mount_point) in PurePosixPath(recorded.mount_point).parents
 
 
+def is_mounted(recorded: Filesystem | None, found: Filesystem | None) -> bool:
+    """Return True if a folder's path is known to lead to a disk, and not to the bare mount point of its own."""
+    return found is not None and not is_unmounted(recorded, found)
+
+
 def is_disk_missing(recorded: Filesystem | None, found: Filesystem | None) -> bool:
     """Return True if a bare mount point, or a blank disk, has taken the place of a folder's filesystem.
 

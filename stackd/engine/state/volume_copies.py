@@ -22,6 +22,7 @@ from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.node_features import LEVEL_8_SPECS
 from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.scratch_folders import accepts_blank_disk
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import TASK_DATA_LEVEL, describe_data
 from stackd.engine.state.view import View
@@ -145,7 +146,11 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
 def _expectation_for_node(view: View, copy: Volume) -> ExpectedCopy:
     if is_disposable(view, copy):
         return expectation_of(accepting_any_disk(copy))
-    return replace(expectation_of(copy), is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name))
+    return replace(
+        expectation_of(copy),
+        is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name),
+        accepts_blank_disk=accepts_blank_disk(view, copy),
+    )
 
 
 def accepting_any_disk(copy: Volume) -> Volume:

@@ -31,6 +31,7 @@ from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
 from stackd.spec.implied_jobs import with_single_run
 from stackd.spec.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
+from stackd.spec.loose_pins import LOOSE_PINS_LEVEL, loose_pins_of
 from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
 _AFTER_UPGRADE = ("domainname", "expose", "mac_address")
@@ -59,6 +60,7 @@ def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: Prepar
                 stack=stack.name,
                 ignored=tuple(key for _, keys in decided for key in keys),
                 external_volumes=stack.external_volumes if decider.level >= TASK_DATA_LEVEL else (),
+                loose_pins=loose_pins_of(stack) if decider.level >= LOOSE_PINS_LEVEL else (),
             )
         )
     used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)

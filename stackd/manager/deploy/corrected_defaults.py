@@ -16,7 +16,8 @@ from stackd.spec.stack import StackSpec
 def uncorrected(stack: StackSpec) -> StackSpec:
     """Return a stack as stackd 1.2 would have read it from the same files."""
     services = (
-        replace(service, settings=service.without_corrections(service.settings), corrections=()) for service in stack.services
+        replace(service, settings=service.without_corrections(service.settings), corrections=(), loose_pins=())
+        for service in stack.services
     )
     return replace(stack, services=tuple(services))
 

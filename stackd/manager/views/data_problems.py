@@ -12,6 +12,7 @@ from stackd.engine.state.data_history import (
     data_history,
     is_image_lost,
 )
+from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
@@ -60,6 +61,8 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
         choices.append(f"restore a backup: `stackd volume restore {argument} --to {node}`")
     if is_gone(disputed):
         choices.append(f"start empty: `stackd volume rm {argument} --node {node}`")
+    if _may_be_blank_disk(disputed):
+        choices.append("if the service can always start empty, set `x-stackd: {volumes: {when_lost: empty}}`")
     return ProblemView(
         level=ACT if users else KNOW,
         kind="volume",
@@ -73,6 +76,12 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
         next=", or ".join(choices),
         remind_daily=True,
     )
+
+
+def _may_be_blank_disk(copy: Volume) -> bool:
+    if copy.found is None or not is_folder(copy.name):
+        return False
+    return is_gone(copy) and not is_unmounted(copy.filesystem, copy.found.filesystem)
 
 
 def _describe_copy(copy: Volume, now: Instant) -> str:

@@ -170,6 +170,7 @@ class _Resolver:
             settings=settings,
             compose_keys=self._compose_keys[service.name],
             corrections=service.extension.corrections,
+            loose_pins=service.extension.loose_pins,
             runs_once_as=mode_of_single_run(service, self._document),
         )
 

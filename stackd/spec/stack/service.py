@@ -318,6 +318,8 @@ class ServiceSpec(Record):
     """The fields of `settings` that the `defaults` line has filled in, and that stackd 1.2 didn't have."""
     runs_once_as: Annotated[ServiceMode | None, since(9)] = None
     """The mode that the cluster gives it, without restarts, because others await its completion (`spec.implied_jobs`)."""
+    loose_pins: Annotated[tuple[str, ...], since(10)] = ()
+    """The keys that only the `defaults` line has set, and that bind less than written ones (`spec.loose_pins`)."""
 
     def without_corrections(self, settings: ServiceSettings) -> ServiceSettings:
         """Return the service's `settings` as stackd 1.2 would have read them from the same file."""

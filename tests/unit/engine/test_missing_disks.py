@@ -6,19 +6,23 @@ from msgspec.structs import replace
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RemoveVolume, ReportBackup, ReportCopies
 from stackd.engine.state.backup_pauses import backup_pause
-from stackd.engine.state.data_identity import DiskState, FoundCopy
+from stackd.engine.state.data_identity import DiskState, FoundCopy, find_mismatch
 from stackd.engine.state.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, StackKeys
+from stackd.engine.state.volume_copies import expected_copies
 from stackd.manager.views.data_problems import data_problems
 from stackd.spec.stack import WhenLost
+from stackd.spec.stack.service import BackupSettings, HostFolders
 from tests.support.builders.engine import settings
 from tests.unit.engine.test_task_data import COMPOSE, FOLDER, DataCluster
-from tests.unit.engine.test_volumes import number_of, pending_reason, running_on
+from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
 
 DISK = Filesystem(mount_point="/srv/db", id="a", has_files=True)
 EMPTY_DISK = replace(DISK, has_files=False)
 BARE = Filesystem(mount_point="/", id="root")
+BLANK = replace(EMPTY_DISK, id="b")
+SCRATCH = replace(FOLDER, target="/tmp")
 ON_ROOT = replace(BARE, has_files=True)
 
 
@@ -46,16 +50,16 @@ def test_only_an_empty_folder_on_another_filesystem_is_missing(recorded, found, 
 class DiskCluster(DataCluster):
     """A database whose folder is the mount point of `DISK`, and has a backup."""
 
-    def __init__(self, wanted=None, **fields):
+    def __init__(self, wanted=None, mount=FOLDER, **fields):
         super().__init__(2)
-        self.start(FOLDER, wanted, **fields)
+        self.start(mount, wanted, **fields)
         self.home = running_on(self)
         self.find(DISK)
         backup = VolumeBackup(target="nas", snapshot="good")
         self.submit(ReportBackup(name="/srv/db", node=self.home, backup=backup, principal=SYSTEM))
 
-    def find(self, filesystem):
-        found = FoundCopy(name="/srv/db", state=DiskState.OPAQUE, filesystem=filesystem)
+    def find(self, filesystem, state=DiskState.OPAQUE):
+        found = FoundCopy(name="/srv/db", state=state, filesystem=filesystem)
         self.submit(ReportCopies(node_id=self.home, found=(found,)))
         self.rounds(5, SECOND)
 
@@ -65,6 +69,17 @@ class DiskCluster(DataCluster):
         self.crash(number_of(self.home))
         self.recover(number_of(self.home))
         self.rounds(20, SECOND)
+
+    def accepts(self, filesystem, state=DiskState.OPAQUE):
+        """Return True if the folder may be used on this filesystem. The node and the manager must agree."""
+        (expected,) = expected_copies(self.view, self.home)
+        is_accepted = not find_mismatch(expected, FoundCopy(name="/srv/db", state=state, filesystem=filesystem))
+        self.find(filesystem, state)
+        assert is_accepted == (not self.hints())
+        return is_accepted
+
+    def hints(self):
+        return [problem.next for problem in data_problems(self.view, self.view.now) if problem.code == "volume.disputed"]
 
     def lineage(self):
         return self.view.copies_of("/srv/db")[0].identity.lineage
@@ -109,3 +124,41 @@ def test_files_in_the_bare_mount_point_begin_a_new_history():
     cluster.find(ON_ROOT)
     assert not list(data_problems(cluster.view, cluster.view.now))
     assert cluster.lineage() != lineage
+
+
+@pytest.mark.parametrize("state", [DiskState.OPAQUE, DiskState.ABSENT], ids=["empty", "absent"])
+@pytest.mark.parametrize("dialect", [COMPOSE, {}], ids=["compose", "swarm"])
+@pytest.mark.parametrize("target", ["/tmp", "/var/tmp"])
+def test_a_scratch_folder_needs_its_disk_but_not_its_content(target, dialect, state):
+    cluster = DiskCluster(mount=replace(FOLDER, target=target), **dialect)
+    assert cluster.accepts(BLANK, state)
+    cluster.submit(ForceUpdate(name="shop_web", principal=SYSTEM))
+    cluster.settle()
+    assert running_on(cluster) == cluster.home
+    cluster.find(BLANK)
+    assert not cluster.accepts(BARE)
+
+
+@pytest.mark.parametrize("target", ["/data", "/tmp/uploads", "/app/tmp"])
+def test_another_blank_disk_waits_for_the_switch_that_the_hint_names(target):
+    mount = replace(FOLDER, target=target)
+    cluster = DiskCluster(mount=mount)
+    assert not cluster.accepts(BLANK)
+    assert "when_lost: empty" in cluster.hints()[0]
+    cluster.start(mount, settings(when_lost=WhenLost.EMPTY))
+    assert cluster.accepts(BLANK)
+
+
+def test_a_scratch_folder_is_pinned_by_the_file_but_not_by_the_line():
+    pinned = settings(host_folders=HostFolders.LOCAL)
+    cluster = DiskCluster(pinned, SCRATCH)
+    assert not cluster.accepts(BLANK)
+    keys = StackKeys(stack="shop", loose_pins=(("shop_web", "host_folders"),))
+    cluster.run(a_database("v1", SCRATCH), pinned, ignored_keys=(keys,))
+    assert cluster.accepts(BLANK)
+
+
+def test_a_scratch_folder_that_the_file_backs_up_is_protected():
+    cluster = DiskCluster(mount=SCRATCH)
+    cluster.start(SCRATCH, settings(backup=BackupSettings(schedule="0 3 * * *", folders=("/tmp",))))
+    assert not cluster.accepts(BLANK)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.errors import SpecErrors
 from stackd.base.levels import required_level
@@ -34,7 +35,7 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
     x-stackd:
       {route: 'shop.example.com:80', executor: container, pin_image: true, max_restart_delay: 1m, update: {max_crashes: 3}}
     """
-    assert web(ROUTE + "healthcheck: {test: check}") == web(written_out, line="")
+    assert web(ROUTE + "healthcheck: {test: check}") == replace(web(written_out, line=""), loose_pins=("pin_image",))
     assert updates(web(ROUTE, line="")) == ("stop-first", "stop-first", "pause")
 
 
@@ -186,6 +187,12 @@ def test_the_lines_own_pin_and_group_leave_out_logs_and_caches(settings, logs_an
     assert (service.settings.logs_and_caches, service.settings.members) == (logs_and_caches, members)
     assert updates(service) == ("stop-first", "stop-first", "pause")
     assert required_level(service.without_corrections(service.settings)).level == 8
+
+
+def test_only_the_pins_that_the_file_omits_are_loose():
+    folder = "volumes: ['/srv/tmp:/tmp']\n"
+    assert web(folder).loose_pins == ("pin_image", "host_folders")
+    assert web(folder + "x-stackd: {pin_image: true, volumes: {host_folders: local}}").loose_pins == ()
 
 
 def test_keys_that_the_file_sets_are_no_corrections():

@@ -31,7 +31,8 @@ from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.filesystems import is_unmounted
+from stackd.engine.state.filesystems import is_mounted, is_unmounted
+from stackd.engine.state.scratch_folders import accepts_blank_disk
 from stackd.engine.state.stack_data import active_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_data import DataKind, kind_of, users_of
@@ -87,6 +88,8 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
         if before.removing or not (before.since or (found.mark and not before.holders)):
             continue
         copy = _with_report(draft, before, found)
+        if is_gone(copy) and is_mounted(copy.filesystem, found.filesystem) and accepts_blank_disk(draft, copy):
+            copy = _on_blank_disk(draft, copy, found)
         draft.put(copy)
         if is_gone(copy) and _is_dispensable(draft, copy):
             if copy.backup is not None and users_of(draft, copy):
@@ -114,6 +117,12 @@ def _is_dispensable(view: View, copy: Volume) -> bool:
     if kind_of(copy) is DataKind.VOLUME:
         return False
     return not users_of(view, copy, pinned=True)
+
+
+def _on_blank_disk(draft: Draft, copy: Volume, found: FoundCopy) -> Volume:
+    """Accept the loss of a scratch folder's content. It begins a new history, which spares any earlier snapshots."""
+    renewed = as_next_generation(draft, copy, new_lineage(copy, draft.now))
+    return replace(renewed, filesystem=found.filesystem)
 
 
 def _with_new_history(draft: Draft, copy: Volume) -> Volume:

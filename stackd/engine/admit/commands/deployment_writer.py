@@ -221,11 +221,14 @@ class DeploymentWriter:
         keys = self._keys.get(manifest.name)
         ignored_keys = keys.ignored if keys else present.ignored_keys if present else None
         external = keys.external_volumes if keys else present.external_volumes if present else ()
+        loose_pins = keys.loose_pins if keys else present.loose_pins if present else ()
         environment = self._given.environment.name if self._given.environment else present.environment if present else ""
         suffix = self._given.environment.suffix if self._given.environment else present.suffix if present else ""
         preview = preview_after(draft, self._given, manifest, present)
         if present is not None and present.owner == manifest.owner and not wrote:
-            present = msgspec.structs.replace(present, ignored_keys=ignored_keys, external_volumes=external)
+            present = msgspec.structs.replace(
+                present, ignored_keys=ignored_keys, external_volumes=external, loose_pins=loose_pins
+            )
             draft.put(msgspec.structs.replace(present, environment=environment, preview=preview, suffix=suffix))
             return
         self.touched.add(manifest.name)
@@ -241,6 +244,7 @@ class DeploymentWriter:
                 revision=self.revision_id,
                 ignored_keys=ignored_keys,
                 external_volumes=external,
+                loose_pins=loose_pins,
                 environment=environment,
                 preview=preview,
                 suffix=suffix,

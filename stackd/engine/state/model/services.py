@@ -8,7 +8,7 @@ import msgspec
 
 from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.data_operations import StackData
 from stackd.engine.state.environments import Preview
@@ -56,6 +56,8 @@ class Stack(Record, tag="stack"):
     external_volumes: Annotated[tuple[str, ...], since(8)] = ()
     repositories: Annotated[tuple[str, ...], since(9)] = ()
     """The remotes of the git repository that it was last applied from, or the path of one without remotes."""
+    loose_pins: Annotated[Pairs, since(10)] = ()
+    """The services and keys that only the `defaults` line pins (`spec.loose_pins`)."""
 
     @property
     def key(self) -> str:

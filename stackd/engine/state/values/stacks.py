@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from stackd.base.levels import since
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.spec.stack import KeyEffect
 
 
@@ -27,8 +27,9 @@ class IgnoredKey(Record):
 
 
 class StackKeys(Record):
-    """Facts of a stack's file beside its definition: the keys that stay ignored, and the volumes marked `external`."""
+    """Facts of a stack's file beside its definition: the ignored keys, the volumes marked `external`, and the loose pins."""
 
     stack: str
     ignored: tuple[IgnoredKey, ...] = ()
     external_volumes: Annotated[tuple[str, ...], since(8)] = ()
+    loose_pins: Annotated[Pairs, since(10)] = ()

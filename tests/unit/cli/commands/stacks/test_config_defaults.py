@@ -29,7 +29,7 @@ def test_printed_stack_needs_no_defaults_line(stackd, tmp_path, dialect):
     printed = stackd("config", "-f", str(tmp_path / "shop.yaml")).out
     assert ("order: start-first" in printed, "defaults:" in printed) == (True, False)
     filled = load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
-    written_out = tuple(replace(service, corrections=()) for service in filled.services)  # the printed file sets those keys
+    written_out = tuple(replace(service, corrections=(), loose_pins=()) for service in filled.services)  # now in the file
     assert load(printed).spec == replace(filled, services=written_out)
     (tmp_path / "shop.yaml").write_text(printed)
     assert stackd("config", "-f", str(tmp_path / "shop.yaml")).out == printed
