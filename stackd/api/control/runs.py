@@ -31,6 +31,7 @@ class StartedRun(Message, frozen=True, kw_only=True):
     name: str
     iteration: int
     is_triggered: bool
+    warnings: tuple[str, ...] = ()
 
 
 class RunOutput(Message, frozen=True, kw_only=True):

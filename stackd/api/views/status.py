@@ -17,6 +17,15 @@ class NewerImageView(View, frozen=True, kw_only=True):
     services: tuple[str, ...]
 
 
+class KeptBuildView(View, frozen=True, kw_only=True):
+    """A service that runs an older local build than its nodes have under its tag."""
+
+    service: str
+    stack: str
+    message: str
+    hint: str
+
+
 class StatusView(View, frozen=True, kw_only=True):
     """The output of `stackd status`.
 
@@ -44,6 +53,7 @@ class StatusView(View, frozen=True, kw_only=True):
     troubles: tuple[str, ...] = ()
     problems: tuple[ProblemView, ...] | None = None
     newer_images: tuple[NewerImageView, ...] = ()
+    kept_builds: tuple[KeptBuildView, ...] = ()
     backups: tuple[BackupView, ...] = ()
     names: tuple[NameView, ...] = ()
     cluster_backup: BackupView | None = None

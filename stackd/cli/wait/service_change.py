@@ -13,6 +13,7 @@ from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.problems import problem_lines
 from stackd.cli.render.results import report
+from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.progress import NullProgress, create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
@@ -28,9 +29,11 @@ def change_services(
     is_rollback: bool = False,
     quiet: bool = False,
     resolves_image: bool = False,
+    takes_builds: bool = False,
 ) -> None:
     """Call `change` to modify the services named in `requested`, such as by scaling them, then wait for their rollouts to
     finish unless `detach` is set. `quiet` suppresses progress output. With `resolves_image`, a failed lookup is printed.
+    With `takes_builds`, so are the services that stay on an older local build.
     """
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest(names=requested)).items
@@ -38,6 +41,8 @@ def change_services(
         names = tuple(one.name for one in changed)
         if resolves_image:
             _print_failed_lookups(daemon, invocation, {one.stack for one in changed})
+        if takes_builds:
+            print_kept_builds(daemon.call(STATUS, Empty()), {service.stack for service in changed})
         if not detach:
             expectation = RolloutExpectation(
                 services=names,

@@ -21,6 +21,7 @@ from stackd.engine.state.canary import Canary
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import hold_after_failure_action
+from stackd.engine.state.local_builds import before_rollback
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
@@ -175,7 +176,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     present, rollout = present_version(draft, service), current_rollout(draft, service)
     is_rejected = present.is_unproven and rollout is not None and bool(rollout.cause or rollout.failed)
     restored = msgspec.structs.replace(
-        service,
+        before_rollback(draft, service, previous.spec),
         iteration=next_iteration(service, previous.spec, previous.settings),
         spec=previous.spec,
         settings=previous.settings,

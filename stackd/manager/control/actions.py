@@ -40,10 +40,12 @@ from stackd.engine.state.view import View
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.control.held_losses import check_may_prune
+from stackd.manager.control.local_builds import build_warnings, with_local_builds
 from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
@@ -65,10 +67,17 @@ class ActionHandlers:
     """RPC handlers that plan an action, and run it as planned. Both raise the refusal of an action that can't be done."""
 
     def __init__(
-        self, writer: Writer, plans: PlanHandlers, planner: SourcePlanner, sources: SourceControl, revisions: RevisionHandlers
+        self,
+        writer: Writer,
+        plans: PlanHandlers,
+        planner: SourcePlanner,
+        sources: SourceControl,
+        revisions: RevisionHandlers,
+        tags: TagResolver,
     ) -> None:
         self._writer = writer
         self._plans = plans
+        self._tags = tags
         self._planner = planner
         self._sources = sources
         self._revisions = revisions
@@ -119,8 +128,10 @@ class ActionHandlers:
                 return await self._plan_commands(Subject(stacks=(service.stack,)), commands)
 
     async def _plan_commands(self, subject: Subject, commands: Sequence[Input]) -> _Planned:
+        commands = await with_local_builds(self._writer.view, self._tags, commands)
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, subject))
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
+        plan = replace(plan, lines=(*plan.lines, *build_warnings(self._writer.view, commands)))
         return _Planned(plan, partial(writer.execute, *commands))
 
     def _plan_rollback(self, preview: RollbackPreview, command: RestoreStacks, caller: Caller) -> _Planned:

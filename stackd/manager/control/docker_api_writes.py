@@ -56,6 +56,7 @@ from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.validation import check_service, check_stack_name
 from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import refusals_as_errors
+from stackd.engine.state.local_builds import LocalBuild, with_local_build
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
@@ -63,6 +64,7 @@ from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.views.kept_builds import kept_build_warnings
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL
@@ -177,7 +179,12 @@ class DockerWrites:
                 if request.node and row is not None and row.spec.log is not None:
                     wanted = replace(wanted, spec=_with_default_log_driver(view, wanted.spec))
                 merged = _merged(view, service, wanted)
-                inputs = _changes(view, service, merged, caller, override=override)
+                build = None
+                if row is not None and merged.spec != row.spec and pin_of(merged.spec) == pin_of(row.spec):
+                    build = await self._tags.local_build(service.name)
+                    warnings += kept_build_warnings(view, service, build)
+                inputs = _changes(view, service, merged, caller, build, override=override)
+                merged = replace(merged, spec=with_local_build(view, service, merged.spec, build))
                 if override or not _is_from_source(view, service):
                     inputs += self._spelling(request, merged, spec_digest(merged.spec), service.version)
                 if inputs:
@@ -329,7 +336,9 @@ def _merged(view: View, service: Service, sent: ParsedService) -> ParsedService:
     return replace(sent, spec=spec, settings=settings)
 
 
-def _changes(view: View, service: Service, wanted: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
+def _changes(
+    view: View, service: Service, wanted: ParsedService, caller: Caller, build: LocalBuild | None, *, override: bool
+) -> list[Input]:
     """Return the commands that turn the service into `wanted`. Raises Refused."""
     current, spec, settings = service.submitted, wanted.spec, wanted.settings
     stored = existing_spec(view, current.spec)
@@ -340,7 +349,8 @@ def _changes(view: View, service: Service, wanted: ParsedService, caller: Caller
         if _unscaled(settings) == _unscaled(current.settings):
             return [ScaleService(**common, replicas=settings.replicas, override=override)]
     elif settings == current.settings and spec == msgspec.structs.replace(stored, force=stored.force + 1):
-        return [ForceUpdate(**common)]
+        return [ForceUpdate(**common, build=build)]
+    spec = with_local_build(view, service, spec, build)
     with refusals_as_errors():
         check_service(view, service.name, spec, settings, service)
     digest = spec_digest(spec)

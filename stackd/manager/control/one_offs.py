@@ -22,6 +22,7 @@ from stackd.base.time import Duration
 from stackd.engine.admit.inputs import ReleaseOneOff, StartOneOff, StopRun
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.local_builds import LocalBuild
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -29,7 +30,9 @@ from stackd.manager.control.exec import ExecHandlers
 from stackd.manager.control.runs import RETRY_SECONDS, wait_for_entry
 from stackd.manager.core.lookup import find_service
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.jobs.results import Outcome, outcome_of
+from stackd.manager.views.kept_builds import kept_build_warnings
 from stackd.manager.views.runs import wait_reason
 from stackd.spec.stack import MountType
 
@@ -42,7 +45,8 @@ NAME_LENGTH = 52
 class OneOffHandlers:
     """RPC handler for one-off commands. Their input arrives through `execs`, like that of `stackd exec`."""
 
-    def __init__(self, writer: Writer, execs: ExecHandlers) -> None:
+    def __init__(self, writer: Writer, execs: ExecHandlers, tags: TagResolver) -> None:
+        self._tags = tags
         self._writer = writer
         self._execs = execs
         self._stops: set[asyncio.Task[None]] = set()
@@ -52,13 +56,16 @@ class OneOffHandlers:
         check_terminal_size(request.rows, request.columns)
         origin = find_service(self._writer.view, request.name)
         name = f"{origin.name[:NAME_LENGTH]}-run-{secrets.token_hex(3)}"
+        build = await self._tags.local_build(origin.name)
         needs_stop = not request.detached
         try:
-            await self._writer.execute(_command(name, origin, request, caller))
+            await self._writer.execute(_command(name, origin, request, caller, build))
             job = find_service(self._writer.view, name)
             yield ExecPiece(task=name)
             if warning := _shared_volume_warning(self._writer.view, origin):
                 yield _notice(warning)
+            for warning in kept_build_warnings(self._writer.view, origin, build):
+                yield _notice(f"warning: {warning}")
             if request.detached:
                 yield ExecPiece(is_over=True, exit_code=0)
                 return
@@ -119,7 +126,7 @@ class OneOffHandlers:
                 await asyncio.sleep(RETRY_SECONDS)
 
 
-def _command(name: str, origin: Service, request: RunCommandRequest, caller: Caller) -> StartOneOff:
+def _command(name: str, origin: Service, request: RunCommandRequest, caller: Caller, build: LocalBuild | None) -> StartOneOff:
     return StartOneOff(
         name=name,
         service=origin.name,
@@ -133,6 +140,7 @@ def _command(name: str, origin: Service, request: RunCommandRequest, caller: Cal
         attached=not request.detached,
         interactive=request.interactive and not request.detached,
         terminal=request.terminal,
+        build=build,
     )
 
 

@@ -22,8 +22,10 @@ from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.log_targets import check_may_read_output
 from stackd.manager.core.lookup import find_service
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.jobs.results import outcome_of
+from stackd.manager.views.kept_builds import kept_build_warnings
 from stackd.manager.views.runs import wait_reason
 from stackd.util.retry import wait_event
 
@@ -37,16 +39,19 @@ RETRY_SECONDS = 1.0
 class RunHandlers:
     """RPC handlers for runs of jobs."""
 
-    def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
+    def __init__(self, writer: Writer, session_of: SessionLookup, tags: TagResolver) -> None:
+        self._tags = tags
         self._writer = writer
         self._session_of = session_of
 
     @handles(START_RUN)
     async def start(self, request: RunRequest, caller: Caller) -> StartedRun:
         name = find_service(self._writer.view, request.name).name
-        await self._writer.execute(StartRun(name=name, principal=caller.principal))
+        build = await self._tags.local_build(name)
+        await self._writer.execute(StartRun(name=name, principal=caller.principal, build=build))
         job = find_service(self._writer.view, name)
-        return StartedRun(name=name, iteration=job.iteration, is_triggered=job.is_triggered)
+        warnings = tuple(kept_build_warnings(self._writer.view, job, build))
+        return StartedRun(name=name, iteration=job.iteration, is_triggered=job.is_triggered, warnings=warnings)
 
     @handles(STOP_RUN)
     async def stop(self, request: RunRequest, caller: Caller) -> Empty:

@@ -28,9 +28,11 @@ from stackd.engine.admit.inputs import (
     StageContent,
 )
 from stackd.engine.slots.slots import has_completed, is_live
+from stackd.engine.state.local_builds import with_local_build
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View
 from stackd.manager import views
+from stackd.manager.control.local_builds import with_local_builds
 from stackd.manager.control.service_update import changed_settings, changed_spec
 from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
@@ -180,9 +182,12 @@ class ServiceHandlers:
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
             return self._show.service(service)
+        build = None if request.as_written else await self._tags.local_build(service.name)
         unforced = msgspec.structs.replace(spec, force=row.spec.force)
         if unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
-            return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal))
+            return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal, build=build))
+        if spec != row.spec:
+            spec = with_local_build(self._view, service, spec, build)
         digest = spec_digest(spec)
         stage = StageContent(specs=(SpecRow(digest=digest, spec=spec),))
         command = SetSpec(
@@ -211,7 +216,7 @@ class ServiceHandlers:
         command = SetStopped(
             stopped=request.stopped, stacks=request.stacks, services=request.services, principal=caller.principal
         )
-        await self._writer.execute(command)
+        await self._writer.execute(*await with_local_builds(self._view, self._tags, [command]))
         items = (self._show.service(one) for one in affected_services(self._view, command) if not one.removing)
         return control.Services(items=tuple(items), index=self._writer.applied.index)
 

@@ -101,7 +101,9 @@ class StatusHandlers:
             now=self._writer.now,
         )
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
-        return msgspec.structs.replace(self._builds.add_to(status), newer_images=newer)
+        return msgspec.structs.replace(
+            self._builds.add_to(status), newer_images=newer, kept_builds=tuple(self._tags.kept_builds())
+        )
 
     @handles(service.SYNC)
     async def sync(self, request: service.SyncRequest, caller: Caller) -> StatusView:

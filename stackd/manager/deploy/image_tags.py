@@ -15,11 +15,13 @@ from typing import NamedTuple
 
 import msgspec
 
+from stackd.api.views.status import KeptBuildView
 from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.executor_choice import has_command
 from stackd.engine.state.host_policy import HOST
+from stackd.engine.state.local_builds import LocalBuild, is_other_build
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, ReportTagLookups, TagLookup
@@ -27,11 +29,12 @@ from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.moved_tags import deployed_pin, is_unchanged, on_earlier_push, reason_to_stay
+from stackd.manager.deploy.moved_tags import deployed_pin, holds_pin, is_unchanged, on_earlier_push, reason_to_stay
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_never_pulled
 from stackd.manager.dispatcher.local_images import LocalCopies
 from stackd.manager.views.image_lookups import submitted_specs
+from stackd.manager.views.kept_builds import kept_build_view
 from stackd.spec.build_recipe import is_built_name
 from stackd.spec.digest import spec_digest
 from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of, with_pin
@@ -124,12 +127,14 @@ class TagResolver:
             if refresh:
                 kept.pop(service.key, None)
             pin = fixed(*service.key, service.image)
-            if pin and not (service.manifest.settings.pin_image and kept.get(service.key)):
+            if pin and not (service.is_pinned and kept.get(service.key)):
                 kept[service.key] = pin
         unresolved = [service for service in tagged if service.key not in kept]
         deployed = {service.image for service in tagged if service.deployed}
         asked = [service.spec for service in unresolved if service.image in deployed or not only_deployed]
         builds = await self._find_builds(asked)
+        held = {service.image for service in tagged if service.is_pinned and service.deployed.local_ids}
+        await self._ask_nodes(held - builds.copies.keys())  # so that `newer` knows what this deployment leaves out
         pins = kept | {service.key: service.next_pin(builds) for service in unresolved}
         for services in stacks:
             pins |= _moved_along([service for service in services if not fixed(*service.key, service.image)], kept, builds)
@@ -158,6 +163,18 @@ class TagResolver:
         if service:
             return with_pin(spec, builds.refreshed_pin(service, spec, pin_of(spec)))
         return with_pin(spec, builds.next_pin(spec, pin_of(spec)))
+
+    async def local_build(self, name: str) -> LocalBuild | None:
+        """Ask the nodes what they have under a service's tag. Return None unless the service has recorded a local build."""
+        view = self._get_view()
+        service = view.service_named(name)
+        if service is None or (row := view.specs.get(service.spec)) is None:
+            return None
+        if not row.spec.container.local_ids or not _has_tag(view, row.spec):
+            return None
+        image = row.spec.container.image
+        copies = await self._ask_nodes([image])
+        return LocalBuild(image=image, ids=copies.get(image, LocalCopies()).ids)
 
     async def digest(self, image: str) -> str:
         """Return an image's current digest, or "" if it cannot be resolved."""
@@ -257,6 +274,14 @@ class TagResolver:
                 found[image] = (*found.get(image, ()), service.name)
         return found
 
+    def kept_builds(self) -> Iterator[KeptBuildView]:
+        """Yield the services whose nodes had another local build than the recorded one when they were last asked."""
+        for service, spec in self._pinned():
+            image = spec.container.image
+            build = LocalBuild(image=image, ids=self._latest_copies.get(image, LocalCopies()).ids)
+            if service.one_off is None and is_other_build(spec, build):
+                yield kept_build_view(self._get_view(), service, build)
+
     def _pinned(self) -> list[tuple[Service, TaskSpec]]:
         view = self._get_view()
         found = [
@@ -274,7 +299,7 @@ class _Tagged(NamedTuple):
 
     key: tuple[str, str]
     name: str
-    manifest: ServiceManifest
+    is_pinned: bool
     spec: TaskSpec
     deployed: ImagePin
     is_unchanged: bool
@@ -304,8 +329,9 @@ def _tagged_services(view: View, prepared: PreparedStacks) -> Iterator[list[_Tag
             if _has_tag(view, spec):
                 name = view.full_service_name(stack.name, service.name)
                 deployed = deployed_pin(view, stack, service, spec)
+                is_pinned = holds_pin(prepared, name, service, deployed)
                 tagged.append(
-                    _Tagged((stack.name, service.name), name, service, spec, deployed, is_unchanged(view, name, spec))
+                    _Tagged((stack.name, service.name), name, is_pinned, spec, deployed, is_unchanged(view, name, spec))
                 )
         yield tagged
 
@@ -325,7 +351,7 @@ def _moved_along(
     return {
         service.key: service.next_pin(builds)
         for service in services
-        if service.image in moved and not reason_to_stay(service.manifest, service.spec)
+        if service.image in moved and not reason_to_stay(service.spec, is_pinned=service.is_pinned)
     }
 
 
@@ -352,8 +378,10 @@ def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str],
             row = view.specs.get(service.submitted.spec) if service is not None else None
             if row is not None and (row.digest == one.spec or is_same_spec(row.spec, spec)):
                 kept[stack.name, one.name] = pin_of(row.spec)
-            elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_pin(view, stack, one, spec)):
-                kept[stack.name, one.name] = known
+            elif one.settings.pin_image and _has_tag(view, spec):
+                known = deployed_pin(view, stack, one, spec)
+                if known and holds_pin(prepared, f"{stack.name}_{one.name}", one, known):
+                    kept[stack.name, one.name] = known
     return kept
 
 

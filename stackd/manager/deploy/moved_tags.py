@@ -16,6 +16,7 @@ from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of
+from stackd.spec.loose_pins import PIN_IMAGE
 from stackd.spec.stack import MountType, TaskSpec
 
 _SHORT_DIGEST = len("sha256:") + 12
@@ -75,9 +76,16 @@ def is_unchanged(view: View, name: str, spec: TaskSpec) -> bool:
     return row is not None and is_same_spec(row.spec, spec)
 
 
-def reason_to_stay(service: ServiceManifest, spec: TaskSpec) -> str:
+def holds_pin(prepared: PreparedStacks, name: str, service: ServiceManifest, deployed: ImagePin) -> bool:
+    """Return True if `pin_image` keeps the service `name` on its `deployed` build."""
+    if deployed.local_ids and (name, PIN_IMAGE) in prepared.loose_pins:
+        return False
+    return service.settings.pin_image
+
+
+def reason_to_stay(spec: TaskSpec, *, is_pinned: bool) -> str:
     """Return why an unchanged service must not follow a moved tag with the rest of its stack, or "" if it may."""
-    if service.settings.pin_image:
+    if is_pinned:
         return "it has pin_image"
     writable = (one for one in spec.container.mounts if one.type in (MountType.VOLUME, MountType.BIND) and not one.read_only)
     return next((f"it keeps data in {one.source or one.target}" for one in writable), "")
@@ -95,7 +103,8 @@ def left_behind_warnings(view: View, prepared: PreparedStacks, moved: Container[
         for name, (one, spec) in services.items():
             image = spec.container.image
             if name not in moved and image in builds and not _is_same_build(pin_of(spec), builds[image]):
-                why = reason_to_stay(one, spec) or "the builds have no digests to compare"
+                is_pinned = holds_pin(prepared, name, one, pin_of(spec))
+                why = reason_to_stay(spec, is_pinned=is_pinned) or "the builds have no digests to compare"
                 yield WarningView(
                     message=f"{name} keeps its build of {image} while other services of {stack.name} get a new one: {why}",
                     hint="give each build its own tag, with `stackd image set`",

@@ -238,7 +238,9 @@ def update(
                 _update_via_docker_api(daemon, name, edit, override=override, as_written=no_resolve_image, resolves=resolves)
             ]
 
-        change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet, resolves_image=resolves)
+        change_services(
+            invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet, resolves_image=resolves, takes_builds=True
+        )
         return
     if request == UpdateRequest(name=name, override=override, as_written=no_resolve_image):
         raise click.UsageError("nothing to update: specify --image, --env-add, --env-rm, --update-... or --force")
@@ -250,6 +252,7 @@ def update(
         timeout=timeout,
         quiet=quiet,
         resolves_image=resolves,
+        takes_builds=True,
     )
 
 

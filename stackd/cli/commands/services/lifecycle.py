@@ -89,7 +89,7 @@ def restart(invocation: Invocation, names: tuple[str, ...], detach: bool, timeou
         order = (name for name in _dependencies_first(wanted, Resolver(daemon).services) if name in wanted)
         return [daemon.call(UPDATE, UpdateRequest(name=name, force=True)) for name in order]
 
-    change_services(invocation, wanted, change, detach=detach, timeout=timeout)
+    change_services(invocation, wanted, change, detach=detach, timeout=timeout, takes_builds=True)
 
 
 @_verb
@@ -133,7 +133,7 @@ def start(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout:
                 click.echo(f"warning: {one.name} is scaled to 0 replicas, so it gets no task", err=True)
         return started
 
-    change_services(invocation, wanted, change, detach=detach, timeout=timeout)
+    change_services(invocation, wanted, change, detach=detach, timeout=timeout, takes_builds=True)
 
 
 @click.command(epilog=example("stackd wait shop", "stackd wait shop_web --timeout 2m"))

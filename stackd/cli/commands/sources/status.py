@@ -70,6 +70,7 @@ def _status_of_stack(whole: StatusView, target: Target) -> StatusView:
         problems=None if whole.problems is None else problems,
         held_back=held_back,
         names=tuple(one for one in whole.names if one.service in services),
+        kept_builds=tuple(kept for kept in whole.kept_builds if kept.service in services),
         newer_images=tuple(one for one in whole.newer_images if not services.isdisjoint(one.services)),
         **summarize_status(stacks, sources, problems, held_back)._asdict(),
     )

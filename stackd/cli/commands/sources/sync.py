@@ -28,6 +28,7 @@ from stackd.cli.render.problems import format_problems
 from stackd.cli.targets import Resolver, hint_with, source_of
 from stackd.cli.wait.builds import check_built
 from stackd.cli.wait.commit import CommitWait, sync_chain
+from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
@@ -245,6 +246,7 @@ def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest,
     found = daemon.call(STATUS, Empty())
     sources = selected_sources(found, request.source)
     stacks = {one.name for one in found.stacks if one.source and request.source in ("", one.source)}
+    print_kept_builds(found, stacks)
     urls = fetch_urls(daemon, sorted(stacks))
     if invocation.as_json:
         click.echo(document("Status", msgspec.structs.asdict(found) | {"urls": urls}))
@@ -307,6 +309,7 @@ def _wait_for_commit(daemon: Daemon, invocation: Invocation, request: CommitResu
     _name_failing_stacks(found, request.source, result.stacks)
     of_source = {one.name for one in found.stacks if one.source == request.source}
     stacks = of_source.intersection(result.stacks or of_source)
+    print_kept_builds(found, stacks)
     urls = fetch_urls(daemon, sorted(of_source if invocation.as_json else stacks))
     lookups = [one for one in found.problems or () if one.kind == "image" and one.stack in stacks]
     _print_problems(invocation, [*lookups, *deployment_warnings(found, stacks, urls)])

@@ -163,6 +163,8 @@ def _stop(daemon: Daemon, name: str) -> int:
 
 def _run_job(daemon: Daemon, request: RunCommandRequest) -> int:
     started = daemon.call(START_RUN, RunRequest(name=request.name))
+    for warning in started.warnings:
+        click.echo(f"warning: {warning}", err=True)
     if request.detached:
         click.echo(started.name)
         return 0

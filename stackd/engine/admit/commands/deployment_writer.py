@@ -28,6 +28,7 @@ from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.state.definitions import is_same_version
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.local_builds import before_rollback
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.release_history import lacks_migrations, release_histories
@@ -261,6 +262,8 @@ class DeploymentWriter:
         """Create or update one service. Return True if anything was written."""
         wanted = existing_spec(self._draft, one.spec)
         allowed = self.rights.grant(stack.name, name, wanted, service, source=stack.owner.source)
+        if service is not None and isinstance(self._given, RestoreStacks):
+            service = before_rollback(self._draft, service, one.spec)
         job_rollback = self._job_rollback(stack, service, one)
         if service is None:
             service = self._create(stack, one, allowed, name)

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.base.ids import ServiceId, SpecDigest
+from stackd.base.ids import ServiceId
 from stackd.base.records import Pairs
 from stackd.base.time import HOUR, Duration, after
 from stackd.engine.admit.commands.runs import end_run
-from stackd.engine.admit.commands.services import drop_service, existing_spec
+from stackd.engine.admit.commands.services import drop_service, existing_spec, store_spec
 from stackd.engine.admit.inputs import Applied, ReleaseOneOff, StartOneOff
 from stackd.engine.admit.policy.validation import check_service
 from stackd.engine.admit.refusal import Refusal, service_of
@@ -23,12 +23,12 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.executor_choice import chosen_executor
-from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.local_builds import with_local_build
+from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import expand_volume_name
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.runs import OneOff, Run, Runs
 from stackd.engine.state.view import View
-from stackd.spec.digest import spec_digest
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import (
     CONTAINER,
@@ -64,6 +64,8 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
     _check_request(draft, origin, given)
     _make_room(draft, dirty, origin.stack)
     spec = _one_off_spec(draft, origin, given)
+    if unfinished_canary(draft, service_of(draft, given.service)) is None:
+        spec = with_local_build(draft, origin, spec, given.build)
     settings = ServiceSettings(
         mode=ServiceMode.REPLICATED_JOB,
         labels=_without_routes(origin.settings.labels),
@@ -76,7 +78,7 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
         id=ServiceId(draft.new_id()),
         stack=origin.stack,
         name=given.name,
-        spec=_store(draft, spec),
+        spec=store_spec(draft, spec),
         settings=settings,
         created_at=draft.now,
         updated_at=draft.now,
@@ -93,12 +95,6 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
     program = (*(given.entrypoint or ()), *given.command)[0]  # the arguments may contain secrets
     draft.event("job.started", job.name, f"one-off run of {program} with the settings of {origin.name}", stack=job.stack)
     return Applied(changed=True, version=job.version)
-
-
-def _store(draft: Draft, spec: TaskSpec) -> SpecDigest:
-    if (digest := spec_digest(spec)) not in draft.specs:
-        draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
-    return digest
 
 
 def _check_request(view: View, origin: Service, given: StartOneOff) -> None:
@@ -224,5 +220,5 @@ def retire_if_finished(draft: Draft, dirty: Dirty, job: Service) -> None:
     spec = existing_spec(draft, job.spec)
     bare = replace(spec, networks=(), container=replace(spec.container, configs=(), secrets=(), credentials=None, mounts=()))
     if bare != spec:
-        draft.put(replace(job, spec=_store(draft, bare)))
+        draft.put(replace(job, spec=store_spec(draft, bare)))
         dirty.garbage = True

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.commands.services import change_service, existing_spec, store_spec
 from stackd.engine.admit.inputs import Applied, PauseService, ScheduledTime, StartRun, StopRun
 from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.orchestrate.deployed_jobs import stop_job
@@ -18,6 +19,7 @@ from stackd.engine.orchestrate.triggered_jobs import current_run, put_runs, with
 from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.local_builds import with_local_build
 from stackd.engine.state.model import Service
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, Run, RunResult
 from stackd.spec.stack import ServiceMode
@@ -61,6 +63,11 @@ def start_run(draft: Draft, dirty: Dirty, given: StartRun) -> Applied:
     if current_run(service) is not None or draft.ledger.underway.count(service.id):
         hint = f"run `stackd logs --follow {service.name}` to watch it, or `stackd run --stop {service.name}` to end it"
         raise Refusal("run.in_progress", f"cannot run {service.name}: its previous run is still in progress", hint)
+    recorded = existing_spec(draft, service.spec)
+    spec = with_local_build(draft, service, recorded, given.build)
+    if spec != recorded:
+        changed = change_service(draft, dirty, service, store_spec(draft, spec), service.settings, principal=given.principal)
+        service = replace(changed, iteration=service.iteration)
     _begin(draft, dirty, service, Instant(0), "started by hand")
     return Applied(changed=True, version=service.version)
 

@@ -21,6 +21,7 @@ from stackd.engine.slots.port_waits import find_port_wait, would_break_route
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.local_builds import before_restart, before_rollback, with_local_build
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import is_preview, source_of
 from stackd.engine.state.slot_volumes import own_anonymous_volumes, service_volumes
@@ -41,6 +42,13 @@ def existing_spec(view: View, digest: SpecDigest) -> TaskSpec:
     if row is None:
         raise Refusal("deploy.content.missing", f"the spec {digest} was not uploaded", "retry the command")
     return row.spec
+
+
+def store_spec(draft: Draft, spec: TaskSpec) -> SpecDigest:
+    """Store a spec that the engine has derived, and return its digest."""
+    if (digest := spec_digest(spec)) not in draft.specs:
+        draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
+    return digest
 
 
 def change_service(
@@ -201,11 +209,9 @@ def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
     if service.is_triggered:
         message = f"cannot force an update of {service.name}: the job runs on a schedule or by hand"
         raise Refusal("run.forced", message, f"run `stackd run {service.name}` to run it now")
-    present = existing_spec(draft, service.spec)
-    spec = msgspec.structs.replace(present, force=present.force + 1)
-    digest = spec_digest(spec)
-    if digest not in draft.specs:
-        draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
+    service = before_restart(draft, service)
+    spec = with_local_build(draft, service, existing_spec(draft, service.spec), given.build)
+    digest = store_spec(draft, msgspec.structs.replace(spec, force=spec.force + 1))
     changed = change_service(draft, dirty, service, digest, service.settings, principal=given.principal)
     return Applied(changed=True, version=changed.version)
 
@@ -279,11 +285,13 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     previous = service.previous
     existing_spec(draft, previous.spec)
     if is_mid_run(draft, service):  # queued until the run's end, like any other change
+        service = before_rollback(draft, service, previous.spec)
         return _submit(draft, dirty, service, previous.spec, previous.settings, given.principal, allowed=previous.allowed)
     if _is_owned(draft, service):
         service = msgspec.structs.replace(service, override=True)
     may_wait = not (given.interrupts or service.frozen) and draft.level >= UPDATE_ORDER_LEVEL and is_protected(draft, service)
     if may_wait and any(running_attempts(draft, service)):
+        service = before_rollback(draft, service, previous.spec)
         fields = {"allowed": previous.allowed}
         queued = _queue_change(draft, dirty, service, previous.spec, previous.settings, given.principal, fields)
         check_ports(draft, [queued])
@@ -306,6 +314,7 @@ def _cancel_updates_that_await(draft: Draft, dirty: Dirty, job: Service, princip
 
 def _cancel_pending_version(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
     """Roll back a service by discarding the update that is waiting for its dependencies. No tasks are replaced."""
+    service = before_rollback(draft, service, service.spec)
     override = _is_owned(draft, service) or service.override
     draft.put(msgspec.structs.replace(service, next=None, override=override, version=draft.next_version, updated_at=draft.now))
     dirty.mark([service.id])

@@ -7,6 +7,7 @@ from typing import ClassVar
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
+from stackd.engine.state.local_builds import LocalBuild
 from stackd.engine.state.values import Principal
 
 
@@ -24,6 +25,7 @@ class StartRun(Record):
 
     name: str
     principal: Principal
+    build: LocalBuild | None = None
 
 
 class StopRun(Record):
@@ -58,6 +60,7 @@ class StartOneOff(Record):
     attached: bool = False
     interactive: bool = False
     terminal: bool = False
+    build: LocalBuild | None = None
 
 
 class ReleaseOneOff(Record):

@@ -6,6 +6,7 @@ from typing import ClassVar
 
 from stackd.base.ids import SpecDigest
 from stackd.base.records import Record
+from stackd.engine.state.local_builds import LocalBuild
 from stackd.engine.state.values import Principal, UserRole
 from stackd.spec.stack import ServiceSettings
 
@@ -54,6 +55,7 @@ class ForceUpdate(Record):
     name: str
     principal: Principal
     version: int | None = None
+    build: LocalBuild | None = None
 
 
 class RollbackService(Record):

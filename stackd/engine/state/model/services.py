@@ -119,6 +119,8 @@ class Service(Record, tag="service"):
     """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
     served_by_versions: Annotated[tuple[ServedAtStart, ...], since(9)] = ()
     """The ports that a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
+    undone_builds: Annotated[tuple[str, ...] | None, since(10)] = None
+    """The IDs of the local images that it was rolled back from, or None if that is not recorded (`state.local_builds`)."""
 
     @property
     def key(self) -> str:

@@ -2,11 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
 from stackd.api.agent.messages import LocalImage, LocalImagesReport
-from stackd.api.control.service import APPLY, STATUS, UPDATE, ApplyRequest, UpdateRequest
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
+from stackd.api.control.releases import ROLLBACK_STACK, RollbackStackRequest
+from stackd.api.control.runs import RUN_COMMAND, START_RUN, RunCommandRequest, RunRequest
+from stackd.api.control.service import (
+    APPLY,
+    ROLLBACK,
+    SET_STOPPED,
+    STATUS,
+    UPDATE,
+    ApplyRequest,
+    NameRequest,
+    SetStoppedRequest,
+    UpdateRequest,
+)
 from stackd.api.rpc.method import Empty
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
@@ -16,11 +31,14 @@ from stackd.images.reference import kept_ids
 from stackd.manager.images.retention import retained_images
 from stackd.spec.stack import ServiceSettings, StackSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.builders.planned_source import PlannedSource
+from tests.support.builders.spec import load
 from tests.unit.manager.deploy.test_image_tags import a_service, shop
 
 TAG = "app:latest"
 OLD = "sha256:" + "a" * 64
 NEW = "sha256:" + "b" * 64
+NEWEST = "sha256:" + "c" * 64
 OTHER = NodeId("other")
 
 
@@ -158,5 +176,146 @@ def test_another_tag_or_a_registrys_digest_ends_the_record() -> None:
         manager.registry[TAG] = NEW
         await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", image=TAG), ANN)
         assert recorded(manager) == recorded(manager, "shop_worker") == {}
+
+    play(story)
+
+
+def from_file(extension: str = "", release: int = 1, keys: str = "") -> StackSpec:
+    web = f"image: '{TAG}', environment: [RELEASE={release}], {keys}"
+    return load(f"name: shop\nx-stackd: {{{extension}}}\nservices: {{web: {{{web}}}}}").spec
+
+
+async def restart(manager: LiveManager) -> None:
+    await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", force=True), ANN)
+    await asyncio.sleep(60)
+
+
+async def change_variable(manager: LiveManager) -> None:
+    await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", env_add=("A=b",)), ANN)
+
+
+async def stop_and_start(manager: LiveManager) -> None:
+    for stopped in (True, False):
+        await manager.calls.call(SET_STOPPED, SetStoppedRequest(stacks=("shop",), stopped=stopped), ANN)
+        await asyncio.sleep(60)
+
+
+async def restart_in_dashboard(manager: LiveManager) -> None:
+    request = ActionRequest(action=Action.RESTART, stack="shop")
+    plan = await manager.calls.call(PLAN_ACTION, request, ANN)
+    await manager.calls.call(RUN_ACTION, replace(request, plan=plan.digest), ANN)
+
+
+async def kept_builds(manager: LiveManager) -> list[str]:
+    return [kept.message for kept in (await manager.calls.call(STATUS, Empty(), ANN)).kept_builds]
+
+
+@pytest.mark.parametrize("command", [None, restart, change_variable, stop_and_start, restart_in_dashboard])
+@pytest.mark.parametrize(
+    ("extension", "expected"),
+    [("", NEW), ("defaults: '1.2'", NEW), ("defaults: '1.3'", OLD), ("defaults: '1.2', pin_image: true", OLD)],
+    ids=["no line", "1.2", "1.3", "written"],
+)
+def test_a_command_takes_the_new_build_or_says_that_it_is_pinned(extension, expected, command) -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        request = ApplyRequest(stacks=(from_file(extension),), files=("shop.yaml",), lists_compose_keys=True)
+        await manager.calls.call(APPLY, request, ANN)
+        await manager.settle()
+        build(manager, NEW)
+        await (command(manager) if command else manager.apply(from_file(extension, 2)))
+        await manager.settle()
+        assert recorded(manager) == {NODE: expected}
+        assert ["pin_image" in message for message in await kept_builds(manager)] == [True] * (expected == OLD)
+
+    play(story)
+
+
+def test_the_line_1_2_still_pins_a_registrys_digest() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        for release, digest in enumerate((OLD, NEW)):
+            manager.registry[TAG] = digest
+            await manager.apply(from_file("defaults: '1.2'", release))
+        await restart(manager)
+        assert manager.view.specs[manager.service().spec].spec.container.digest == OLD
+
+    play(story)
+
+
+@pytest.mark.parametrize(("by_restart", "level"), [(False, 9), (False, FEATURE_LEVEL), (True, FEATURE_LEVEL)])
+@pytest.mark.parametrize(
+    "rollback",
+    [(ROLLBACK, NameRequest(name="shop_web")), (ROLLBACK_STACK, RollbackStackRequest(stack="shop"))],
+    ids=["service", "stack"],
+)
+def test_restarts_keep_a_rollback_until_the_next_build(rollback, by_restart, level) -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager, level)
+        await manager.apply(app())
+        await asyncio.sleep(60)
+        build(manager, NEW)
+        await (restart(manager) if by_restart else manager.apply(app(2)))
+        await asyncio.sleep(60)
+        assert recorded(manager) == {NODE: NEW}
+        await manager.calls.call(*rollback, ANN)
+        for _ in range(3):
+            await restart(manager)
+            assert recorded(manager) == {NODE: OLD}
+        assert await kept_builds(manager) == [f"shop_web keeps an older build of {TAG}: the newer build was rolled back"]
+        build(manager, NEWEST)
+        await restart(manager)
+        assert recorded(manager) == {NODE: NEWEST}
+
+    play(story)
+
+
+def test_a_restart_follows_a_tag_that_was_moved_back_and_is_no_manual_change() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(app())
+        for image_id in (NEW, OLD, NEW):
+            build(manager, image_id)
+            await restart(manager)
+            assert recorded(manager) == {NODE: image_id}
+        restarted = manager.service().spec
+        await manager.apply(app())
+        assert manager.service().spec == restarted
+
+    play(story)
+
+
+def test_a_one_off_command_and_a_job_that_is_started_by_hand_take_the_new_build() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(from_file(keys="deploy: {mode: replicated-job}, x-stackd: {run: by-hand}"))
+        build(manager, NEW)
+        request = RunCommandRequest(name="shop_web", command=("migrate",), detached=True)
+        pieces = [piece async for piece in manager.calls.stream(RUN_COMMAND, request, ANN)]
+        assert (recorded(manager, pieces[0].task), recorded(manager)) == ({NODE: NEW}, {NODE: OLD})
+        await manager.calls.call(START_RUN, RunRequest(name="shop_web"), ANN)
+        assert recorded(manager) == {NODE: NEW}
+        assert [task.spec for task in manager.tasks()] == [manager.service().spec]
+
+    play(story)
+
+
+def test_a_source_keeps_the_build_of_a_restart_and_takes_the_next_with_a_change() -> None:
+    def files(release: int) -> dict[str, str]:
+        return {"shop.yaml": f"x-stackd: {{defaults: '1.2'}}\nservices: {{web: {{image: '{TAG}', user: '{release}'}}}}"}
+
+    async def story(manager: LiveManager) -> None:
+        source = await PlannedSource(manager).add()
+        await ready(manager)
+        await source.push(files(1))
+        build(manager, NEW)
+        await restart(manager)
+        restarted = manager.service().spec
+        build(manager, NEWEST)
+        for others in ({}, {"blog.yaml": "services: {web: {image: blog}}"}):
+            await source.push(others)
+            assert (recorded(manager), manager.service().spec) == ({NODE: NEW}, restarted)
+        await source.push(files(2))
+        assert recorded(manager) == {NODE: NEWEST}
 
     play(story)
