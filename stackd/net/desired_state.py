@@ -41,6 +41,8 @@ class NetworkMember(Record):
     """The task is slow to listen, perhaps because it first looks for itself and its peers in DNS."""
     is_cut_off: bool = False
     """The path between this node and the task's is blocked, so virtual IPs lead to it only while they have no other."""
+    relieves: TaskId | None = None
+    """The predecessor to which virtual IPs don't lead while they lead to this task. An older node uses both."""
 
     @property
     def is_in_dns(self) -> bool:

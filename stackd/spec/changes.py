@@ -49,6 +49,7 @@ _SECTIONS = {
     "pin_image": "x-stackd.pin_image",
     "max_restart_delay_ns": "x-stackd.max_restart_delay",
     "max_crashes": "x-stackd.update.max_crashes",
+    "switches_at_once": "x-stackd.update.switch_at_once",
     "wait_for_ports": "x-stackd.update.wait_for_ports",
     "unless_data": "x-stackd.update.unless_data",
     "finish_time_ns": "x-stackd.update.finish_time",

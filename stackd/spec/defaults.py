@@ -65,6 +65,8 @@ def with_chosen_defaults(document: StackDocument, around: LoadContext) -> StackD
             services[name] = _with_extension(services[name], on_failure=_on_failure(services[name], around).value)
         is_tier = includes_defaults(line, "1.3") and name in behind_routes() and _may_be_application(meant.services[name])
         services[name] = _filled(services[name], meant, line, as_compose=as_compose, is_tier=is_tier)
+        if _starts_first(services[name]):
+            services[name] = _with_correction(services[name], "switch_at_once", True)
         if includes_defaults(line, "1.3") and name not in behind_routes():
             services[name] = _with_databases(services[name], meant)
     return replace(document, services=services)
@@ -118,10 +120,14 @@ def _with_finish_time(service: ServiceDocument, line: str) -> ServiceDocument:
     """Give requests in progress a minute after a start-first update, unless the file has set a time for connections."""
     if not includes_defaults(line, "1.3") or service.extension.drain_time is not None or service.extension.fence:
         return service
-    settings = settings_of(service)
-    if UpdateOrder.START_FIRST not in (settings.update.order, settings.rollback.order):
+    if not _starts_first(service):
         return service
     return _with_extension(service, finish_time=FINISH_TIME)
+
+
+def _starts_first(service: ServiceDocument) -> bool:
+    settings = settings_of(service)
+    return UpdateOrder.START_FIRST in (settings.update.order, settings.rollback.order)
 
 
 def _written_mounts(service: ServiceDocument) -> list[MountDocument]:
@@ -158,7 +164,7 @@ def _with_extension(service: ServiceDocument, **values: object) -> ServiceDocume
 
 
 def _with_correction(service: ServiceDocument, name: str, value: str | bool) -> ServiceDocument:
-    """Fill in an omitted key that stackd 1.2 didn't have, and note that, so that an upgrade alone deploys nothing."""
+    """Fill in an omitted key that an earlier release lacked, and note that, so that an upgrade alone deploys nothing."""
     if getattr(service.extension, name) != getattr(Extension(), name):
         return service
     written = value.value if isinstance(value, Enum) else value

@@ -106,6 +106,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
         canary=_canary(extension.canary),
         max_crashes=extension.max_crashes or 0,
+        switches_at_once=bool(extension.switch_at_once),
         wait_for_ports=extension.wait_for_ports,
         unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
         finish_time_ns=Duration(extension.finish_time or 0),

@@ -276,6 +276,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """Not a key of the file: see `ServiceSpec.corrections`."""
     loose_pins: tuple[str, ...] = ()
     """Not a key of the file: see `ServiceSpec.loose_pins`."""
+    switch_at_once: bool | None = None
     wait_for_ports: bool | None = None
     hold_connections: bool | None = None
     on_failure: str = ""

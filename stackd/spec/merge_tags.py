@@ -36,6 +36,7 @@ _FLATTENED: dict[str, dict[str, Any]] = {
         "unless_data": (),
         "unless_silent": (),
         "finish_time": None,
+        "switch_at_once": None,
         "wait_for_ports": None,
     },
     "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "logs_and_caches": "", "shared": None},

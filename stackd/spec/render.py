@@ -132,9 +132,8 @@ class _Renderer:
 
 def _extension(section: Extension) -> dict[str, Any]:
     deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
-    update = {
-        name: value for name in ("group", "max_crashes", "wait_for_ports") if (value := getattr(section, name)) is not None
-    }
+    plain = ("group", "max_crashes", "switch_at_once", "wait_for_ports")
+    update = {name: value for name in plain if (value := getattr(section, name)) is not None}
     update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
     if section.finish_time is not None:
         update["finish_time"] = duration_text(section.finish_time)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.base.ids import TaskId
 from stackd.engine.state.model import AttachedContainer, Task
 from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import NodeState
@@ -17,3 +18,28 @@ def takes_traffic(view: View, task: Task | AttachedContainer) -> bool:
     runs = view.status_of(task.id).is_ready and not task.is_withdrawn if isinstance(task, Task) else task.runs
     node = view.node_statuses.get(task.node_id)
     return runs and (node is None or node.state is not NodeState.DOWN)
+
+
+def is_failing(view: View, task: Task) -> bool:
+    """Return True if a task has turned unhealthy. It may take traffic all the same."""
+    status = view.status_of(task.id)
+    return status.state is TaskState.RUNNING and bool(status.failed_check)
+
+
+def relieved_task(view: View, task: Task) -> TaskId | None:
+    """Return the predecessor that gets no new requests or connections wherever `task` gets them (design/079).
+
+    Each balancer applies this to the tasks that it can use, so it returns to the predecessor without asking the leader. A task
+    that is in doubt only shares the traffic: a canary, and one that is unhealthy, follows a crash or lacks one of its ports.
+    """
+    predecessor = view.tasks.get(task.replaces)
+    if predecessor is None or predecessor.spec == task.spec:
+        return None
+    service = view.services.get(task.service_id)
+    if service is None or not service.settings.switches_at_once:
+        return None
+    status = view.status_of(task.id)
+    lacks_port = status.serves_early and bool(status.missing_ports)
+    if task.is_canary or task.failures or lacks_port or is_failing(view, task):
+        return None
+    return predecessor.id

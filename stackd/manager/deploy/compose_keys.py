@@ -94,8 +94,8 @@ class _Decider:
             manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
         if manifest.settings.unlimited_pids and self.level < field_level(ServiceSettings, "unlimited_pids"):
             manifest = replace(manifest, settings=replace(manifest.settings, unlimited_pids=False))
-        if service.corrections and self.level < field_level(ServiceSpec, "corrections"):
-            manifest = replace(manifest, settings=service.without_corrections(manifest.settings))
+        if service.corrections:
+            manifest = replace(manifest, settings=service.without_corrections(manifest.settings, self.level))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not (service.compose_keys or has_seeds or service.implied_lifecycle or service.runs_once_as):
             return manifest, []

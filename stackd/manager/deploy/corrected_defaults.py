@@ -12,6 +12,9 @@ from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import StackSpec
 
+_EARLIER_LEVELS = (8, 9)
+"""The feature levels of the releases that read a `defaults` line with fewer corrections."""
+
 
 def uncorrected(stack: StackSpec) -> StackSpec:
     """Return a stack as stackd 1.2 would have read it from the same files."""
@@ -23,13 +26,18 @@ def uncorrected(stack: StackSpec) -> StackSpec:
 
 
 def defer_corrections(view: View, stack: StackSpec, manifest: StackManifest) -> StackManifest:
-    """Return a source's stack without its `corrections` if it is deployed or held in that form, or else unchanged."""
+    """Return a source's stack as an earlier release read it if it is deployed or held in that form, or else unchanged."""
     if not any(service.corrections for service in stack.services):
         return manifest
-    pairs = zip(stack.services, manifest.services, strict=True)
-    services = (replace(prepared, settings=service.without_corrections(prepared.settings)) for service, prepared in pairs)
-    earlier = replace(manifest, services=tuple(services))
-    return earlier if _is_deployed_or_held(view, earlier) else manifest
+    for level in _EARLIER_LEVELS:
+        services = (
+            replace(prepared, settings=service.without_corrections(prepared.settings, level))
+            for service, prepared in zip(stack.services, manifest.services, strict=True)
+        )
+        earlier = replace(manifest, services=tuple(services))
+        if _is_deployed_or_held(view, earlier):
+            return earlier
+    return manifest
 
 
 def defer_single_runs(view: View, stack: StackSpec, prepared: PreparedStacks) -> StackSpec:

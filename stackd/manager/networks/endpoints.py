@@ -24,7 +24,7 @@ from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.template_values import TaskIdentity, template_values
-from stackd.engine.state.traffic import takes_traffic
+from stackd.engine.state.traffic import relieved_task, takes_traffic
 from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
@@ -326,12 +326,17 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
     held = attachments_held(task, status)
     hostname = _hostname(view, task) if held else ""
     is_starting = status.state is TaskState.STARTING and task.desired <= TaskState.COMPLETE
-    is_standby = is_starting and _is_reached_before_health(view, task)
-    seeks_peers = is_starting and bool(status.missing_ports)
-    return {
-        (one.network, task.service_id): _member(task, one, hostname, is_standby=is_standby, seeks_peers=seeks_peers)
-        for one in held
-    }
+    member = NetworkMember(
+        task_id=task.id,
+        node_id=task.node_id,
+        slot=task.slot,
+        balanced=task.desired <= TaskState.COMPLETE and not task.is_withdrawn,
+        hostname=hostname,
+        is_standby=is_starting and _is_reached_before_health(view, task),
+        seeks_peers=is_starting and bool(status.missing_ports),
+        relieves=relieved_task(view, task),
+    )
+    return {(attachment.network, task.service_id): _with_addresses(member, attachment) for attachment in held}
 
 
 def _is_reached_before_health(view: View, task: Task) -> bool:
@@ -371,19 +376,9 @@ def _container_member(container: AttachedContainer, attachment: Attachment) -> N
     return NetworkMember(task_id=container.id, node_id=container.node_id, slot=0, v4=v4, v6=v6, balanced=container.runs)
 
 
-def _member(task: Task, attachment: Attachment, hostname: str, *, is_standby: bool, seeks_peers: bool) -> NetworkMember:
+def _with_addresses(member: NetworkMember, attachment: Attachment) -> NetworkMember:
     v4, v6 = bare_addresses(attachment)
-    return NetworkMember(
-        task_id=task.id,
-        node_id=task.node_id,
-        slot=task.slot,
-        v4=v4,
-        v6=v6,
-        balanced=task.desired <= TaskState.COMPLETE and not task.is_withdrawn,
-        hostname=hostname,
-        is_standby=is_standby,
-        seeks_peers=seeks_peers,
-    )
+    return msgspec.structs.replace(member, v4=v4, v6=v6)
 
 
 def bare_addresses(attachment: Attachment | None) -> tuple[str, str]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 
-from stackd.net.desired_state import DesiredNetwork, NetworkService
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
 
 VipBackends = Mapping[str, tuple[str, ...]]
 """The backend addresses of each virtual IP."""
@@ -34,12 +34,19 @@ def waiting_vips(network: DesiredNetwork) -> frozenset[str]:
     return frozenset(address for one in network.services if one.waits for address in (one.v4, one.v6) if address)
 
 
-def service_backends(service: NetworkService) -> VipBackends:
-    """Return the backend addresses of a service's virtual IPs on one network."""
-    vips: dict[str, tuple[str, ...]] = {}
+def chosen_members(service: NetworkService) -> list[NetworkMember]:
+    """Return the tasks that get a service's new connections."""
     serving = [member for member in service.members if member.balanced]
     serving = serving or [member for member in service.members if member.is_standby]
     serving = [member for member in serving if not member.is_cut_off] or serving
+    relieved = {member.relieves for member in serving if member.balanced}
+    return [member for member in serving if member.task_id not in relieved] or serving
+
+
+def service_backends(service: NetworkService) -> VipBackends:
+    """Return the backend addresses of a service's virtual IPs on one network."""
+    vips: dict[str, tuple[str, ...]] = {}
+    serving = chosen_members(service)
     if service.v4:
         vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
     if service.v6:

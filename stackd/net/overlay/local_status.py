@@ -104,7 +104,9 @@ class EffectiveNetworks:
                 pair = member, _member_with_status(network, member, self._local.get(id, ABSENT))
             tasks[id] = pair
         service = msgspec.structs.replace(described, members=tuple([corrected for _, corrected in tasks.values()]))
-        retiring = (one for one in service.members if not one.balanced and self._local.get(one.task_id, ABSENT).serves)
+        relieved = {member.relieves for member in service.members if member.balanced}
+        unused = (member for member in service.members if not member.balanced or member.task_id in relieved)
+        retiring = (member for member in unused if self._local.get(member.task_id, ABSENT).serves)
         addresses = frozenset(address for one in retiring for address in (one.v4, one.v6) if address)
         return _Corrected(described, tasks, service, service_backends(service), addresses)
 

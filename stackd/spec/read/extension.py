@@ -60,6 +60,7 @@ def read_service_extension(value: Value) -> Extension:
         group=update.read("group", Value.text, None),
         members=update.read("members", lambda field: field.choice(tuple(Membership)), ""),
         max_crashes=update.read("max_crashes", Value.integer, None),
+        switch_at_once=update.read("switch_at_once", Value.boolean, None),
         wait_for_ports=update.read("wait_for_ports", Value.boolean, None),
         unless_data=_unless_data(update["unless_data"]) if "unless_data" in update else (),
         finish_time=update.read("finish_time", duration, None),

@@ -164,7 +164,7 @@ SERVICE_EXTENSION = _keys(
 )
 
 UPDATE_EXTENSION = _keys(
-    "progress_deadline canary finish_time group members max_crashes unless_data unless_silent wait_for_ports"
+    "progress_deadline canary finish_time group members max_crashes switch_at_once unless_data unless_silent wait_for_ports"
 )
 
 CANARY = _keys("tasks time then")

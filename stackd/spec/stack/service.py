@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec.structs import replace
 
-from stackd.base.levels import members_since, since
+from stackd.base.levels import field_level, members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.spec.canary import CanarySettings
@@ -244,6 +244,8 @@ class ServiceSettings(Record):
     """The time for which a task that was replaced start-first may finish its requests (`engine.slots.finishing`)."""
     stops_before: Annotated[tuple[str, ...], since(9)] = ()
     """The short names of the dependencies, such as databases, that wait for this service if both stop."""
+    switches_at_once: Annotated[bool, since(10)] = False
+    """A start-first task gets all new requests of its predecessor once it is ready (`engine.state.traffic`)."""
 
     @property
     def returns_with_release(self) -> bool:
@@ -302,6 +304,16 @@ class LifecycleRules(Record):
     stays_together: bool = False
 
 
+_CORRECTED_FIELDS = {
+    "logs_and_caches": "logs_and_caches",
+    "members": "members",
+    "wait_for_ports": "wait_for_ports",
+    "hold_connections": "holds_connections",
+    "switch_at_once": "switches_at_once",
+}
+"""The field of ServiceSettings for each key that can be among `ServiceSpec.corrections`."""
+
+
 class ServiceSpec(Record):
     """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`).
 
@@ -321,14 +333,11 @@ class ServiceSpec(Record):
     loose_pins: Annotated[tuple[str, ...], since(10)] = ()
     """The keys that only the `defaults` line has set, and that bind less than written ones (`spec.loose_pins`)."""
 
-    def without_corrections(self, settings: ServiceSettings) -> ServiceSettings:
-        """Return the service's `settings` as stackd 1.2 would have read them from the same file."""
-        if "logs_and_caches" in self.corrections:
-            settings = replace(settings, logs_and_caches=None)
-        if "members" in self.corrections:
-            settings = replace(settings, members=None)
-        if "wait_for_ports" in self.corrections:
-            settings = replace(settings, wait_for_ports=None)
-        if "hold_connections" in self.corrections:
-            settings = replace(settings, holds_connections=None)
+    def without_corrections(self, settings: ServiceSettings, level: int = 0) -> ServiceSettings:
+        """Return the service's `settings` as a release with the feature level `level` would have read them from the same file.
+        By default, all corrections are left out.
+        """
+        for key, field in _CORRECTED_FIELDS.items():
+            if key in self.corrections and field_level(ServiceSettings, field) > level:
+                settings = replace(settings, **{field: getattr(ServiceSettings(), field)})
         return settings

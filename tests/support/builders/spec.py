@@ -156,7 +156,7 @@ services:
       hold_connections: false
       on_failure: keep
       update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],
-        wait_for_ports: false, finish_time: 2m, unless_silent: [rollback_config.order]}
+        switch_at_once: true, wait_for_ports: false, finish_time: 2m, unless_silent: [rollback_config.order]}
       unhealthy: keep
       volumes: {logs_and_caches: data, shared: [/new]}
       backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause,

@@ -33,9 +33,11 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
     healthcheck: {test: check, start_interval: 500ms, start_period: 30s}
     deploy: {update_config: {order: start-first, failure_action: rollback}, rollback_config: {order: start-first}}
     x-stackd:
-      {route: 'shop.example.com:80', executor: container, pin_image: true, max_restart_delay: 1m, update: {max_crashes: 3}}
+      {route: 'shop.example.com:80', executor: container, pin_image: true, max_restart_delay: 1m,
+      update: {max_crashes: 3, switch_at_once: true}}
     """
-    assert web(ROUTE + "healthcheck: {test: check}") == replace(web(written_out, line=""), loose_pins=("pin_image",))
+    expected = replace(web(written_out, line=""), corrections=("switch_at_once",), loose_pins=("pin_image",))
+    assert web(ROUTE + "healthcheck: {test: check}") == expected
     assert updates(web(ROUTE, line="")) == ("stop-first", "stop-first", "pause")
 
 

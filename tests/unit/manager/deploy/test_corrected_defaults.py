@@ -16,10 +16,10 @@ from tests.unit.manager.deploy.test_plan import KEY
 
 
 class Upgraded(DataCluster):
-    """A cluster whose source deployed a service with a log folder at feature level 8."""
+    """A cluster whose source deployed a service with a log folder at an earlier feature level."""
 
-    def __init__(self, **keys):
-        super().__init__(level=8)
+    def __init__(self, level=8, **keys):
+        super().__init__(level=level)
         self.submit(UpdateCluster(allow=("host",), principal=SYSTEM))
         self.submit(PutSource(source=Source(name="ops", kind=SourceKind.GIT, location="/ops"), principal=SYSTEM))
         self.commit(**keys)
@@ -55,6 +55,18 @@ def test_only_a_change_of_the_stack_brings_the_corrections_and_it_replaces_no_ta
         cluster.commit(others=others)
         assert cluster.keys() == ("disposable", "with-data")
     assert cluster.service().settings.holds_connections
+    assert [running.id for running in cluster.running()] == [task.id]
+
+
+def test_a_stack_with_the_corrections_of_level_9_gets_the_later_ones_only_with_a_change():
+    start_first = "deploy: {update_config: {order: start-first}}"
+    cluster = Upgraded(level=9, keys=start_first)
+    (task,) = cluster.running()
+    cluster.commit(keys=start_first)
+    assert cluster.keys() == ("disposable", "with-data")
+    assert not cluster.service().settings.switches_at_once
+    cluster.commit(keys=start_first, others="side: {image: side}")
+    assert cluster.service().settings.switches_at_once
     assert [running.id for running in cluster.running()] == [task.id]
 
 
