@@ -50,6 +50,12 @@ class RouteBackend(Record):
     address: str
     is_canary: bool = False
     listener: Listener | None = None
+    relieves: TaskId | None = None
+    """The predecessor whose new requests this task gets. An older node ignores this and the next fields, and uses both."""
+    is_outdated: bool = False
+    """The task has another version than the route's newest task."""
+    is_failing: bool = False
+    """The task is unhealthy, so it isn't asked for the assets that another version lacks."""
 
 
 class AuthService(Record):
@@ -91,6 +97,8 @@ class IngressRoute(Record):
     """Sends the requests to the node's daemon. An older node sees a route without tasks, and answers 503."""
     waits: bool = False
     """Without `servers`, requests wait for the next task. An older node answers 503."""
+    is_stopped: bool = False
+    """A user has stopped the service. Without `servers`, visitors read that the site is under maintenance."""
 
     @property
     def name(self) -> str:

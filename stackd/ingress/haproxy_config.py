@@ -2,9 +2,6 @@
 
 The file never changes while HAProxy runs. Routes and their rules are map entries (`haproxy_tables`), tasks are servers in
 preallocated backends, and certificates are loaded over the runtime socket. `rules.lua` applies the rules.
-
-Requests without a task go to the frontend `wait`, over a Unix socket, and `waiting.lua` keeps them there. Requests that must
-not run twice get a connection of their own or, before HAProxy 3.0, pass through the frontend `hop` (docs/design/019).
 """
 
 from __future__ import annotations
@@ -19,9 +16,12 @@ from typing import NamedTuple
 
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.values import IngressSettings
+from stackd.ingress import error_pages
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER
+from stackd.ingress.haproxy_template import TEMPLATE, TLS_ALPN_TEMPLATE
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
+from stackd.ingress.versions import ASSET_EXTENSIONS
 from stackd.util.pinned_code import read_installed
 
 BACKENDS = 400
@@ -46,6 +46,8 @@ all of them, HAProxy starts with those that it gets.
 RETRIES = 3
 """Maximum number of further attempts for a request whose task can't be reached, or closes the connection without an answer."""
 
+CONNECT_TIMEOUT_MS = 2_000
+
 HTTP2_WINDOW_BYTES = 32 * 1024 * 1024
 """Flow-control window of an HTTP/2 stream. An upload advances by at most this much per round trip. It costs no memory: HAProxy
 reads only what it can forward, so TCP limits the data in flight.
@@ -54,17 +56,18 @@ reads only what it can forward, so TCP limits the data in flight.
 REWRITE_BYTES = 8 * 1024
 """The part of HAProxy's buffer that is kept free for headers that the proxy adds."""
 
-MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TARGET_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
-    "rules.map",
-    "guards.map",
-    "backends.map",
-    "canaries.map",
-    "targets.map",
-    "trusted.map",
-    "routes.map",
-    "secure.map",
-    "answers.map",
-)
+VERSION_MAP = "versions.map"
+RULE_MAP = "rules.map"
+GUARD_MAP = "guards.map"
+BACKEND_MAP = "backends.map"
+CANARY_MAP = "canaries.map"
+TARGET_MAP = "targets.map"
+TRUSTED_MAP = "trusted.map"
+ROUTE_MAP = "routes.map"
+HTTPS_MAP = "secure.map"
+CHALLENGE_MAP = "answers.map"
+
+MAPS = (VERSION_MAP, RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TARGET_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP)
 """HAProxy's maps, in the order in which they are updated: whatever a route refers to comes before the route."""
 
 CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
@@ -81,6 +84,14 @@ DASHBOARD_SOCKET = "dashboard.sock"
 WAITING = "waiting"
 """Name of the backend for routes whose requests wait, and of the backup server that gets a backend's requests when its last
 task has crashed. Both lead to WAITING_ADDRESS, which always belongs to the newest process.
+"""
+
+MAINTENANCE = "maintenance"
+"""Name of the backend for the routes of stopped services."""
+
+SECOND_TRIES = "v0"
+"""Name of the backend for the assets that one version lacks. All routes share it, so its servers have the weight 0, and get
+only the requests that name them.
 """
 
 _WAITING_SOCKET = "wait.sock"
@@ -133,230 +144,15 @@ _LOG_FORMAT = (
     '"task":"%[srv_name,regsub(^hop$,),concat(,txn.task),field(1,.)]","termination":"%ts"}'
 )
 
-_USE_ROUTE = """\
-  use_backend %[{canaries}] if {{ req.hdr({header}) -m str 1 }} {{ {canaries} -m found }}
-  use_backend %[var(txn.route),field(1,|)]"""
+_USE_CANARY = "use_backend %[{canaries}] if {{ req.hdr({header}) -m str 1 }} {{ {canaries} -m found }}"
+_USE_ROUTE = "use_backend %[var(txn.route),field(1,|)]"
+
+_USE_CHOSEN_SERVER = "use-server %[var(txn.server)] if { var(txn.server) -m found }"
+"""Chooses the task for a request's first attempt. HAProxy balances any further ones, and those for a task that is down."""
 
 _ONLY_GRPC_STATUS = "{ res.hdr(grpc-status) -m found } { res.hdr(content-type) -m reg ^application/grpc([+;]|$) }"
 """Condition for a gRPC response that is only a status. It crosses internal connections as a 204, because HTTP/1 would otherwise
 give it an empty body, after which clients ignore the status.
-"""
-
-_TEMPLATE = """\
-global
-  stats socket {folder}/{socket} mode 600 level admin
-  description {mark}
-  maxconn {all_connections}
-  no strict-limits
-  uid {nobody}
-  gid {nobody}
-  chroot {folder}/{room}
-  hard-stop-after 1h
-  ssl-default-bind-options ssl-min-ver TLSv1.2
-  tune.bufsize {buffer}
-  tune.maxrewrite {rewrite}
-  tune.http.maxhdr 500
-  tune.h2.initial-window-size {window}
-  setenv STACKD_PROXY_DIR {folder}
-  setenv STACKD_PROXY_INSTANCE {instance}
-lua: lua-load {folder}/rules.lua
-lua: lua-load {folder}/waiting.lua
-
-defaults common
-  mode http
-  balance leastconn
-  timeout connect 2s
-  timeout http-request 30s
-  timeout http-keep-alive 60s
-  timeout client 10m
-  timeout server 10m
-  timeout tunnel 1h
-  retries {retries}
-  option redispatch 1
-  retry-on conn-failure empty-response
-
-defaults abandonable from common
-  option abortonclose
-
-# Older versions notice a closed HTTP/1 connection only if the frontend has the option too. The backend decides what follows.
-.if version_atleast(2.9)
-frontend entry from common
-.else
-frontend entry from abandonable
-.endif
-{binds}
-  maxconn {connections}
-  option idle-close-on-response
-  log fd@{log} len 8192 format raw local0 crit
-  log-format '{log_format}'
-  unique-id-format {ticket}
-  acl trusted var(txn.client) -m found
-  acl secure var(txn.scheme) -m str https
-  acl has_route var(txn.route) -m found
-  acl safe method {safe_methods}
-  acl waits var(txn.route) -m beg {waiting}|
-
-  http-request set-var(txn.start) date(0,ms)
-  http-request set-var(txn.host) req.fhdr(host),host_only,lower,rtrim(.)
-  http-request set-var(txn.path) path
-  http-request set-var(txn.state) str({ready}),map_str({folder}/{secure})
-  http-request set-log-level silent
-  http-request disable-l7-retry if !safe
-  http-request set-var-fmt(txn.own_connection) %rt if !safe
-  http-request return status 200 content-type text/plain lf-string %[path,field(4,/),map_str({folder}/{answers})] \
-if {{ path_beg /.well-known/acme-challenge/ }} {{ path,field(4,/),map_str({folder}/{answers}) -m found }}
-  http-request return status 503 content-type text/plain string "This node is starting.\\n" hdr Retry-After 1 \
-if !{{ var(txn.state) -m found }}
-  http-request deny deny_status 400 if {{ req.fhdr(host) -m sub / }}
-
-  http-request set-var(txn.scheme) ssl_fc,iif(https,http)
-lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
-  http-request del-header ^(x[-_]forwarded[-_]|x[-_]real[-_]ip$|forwarded$) -m reg if !trusted
-  http-request del-header ^(x_forwarded[-_]|x-forwarded_|x_real[-_]ip$|x-real_ip$) -m reg if trusted
-  http-request add-header X-Forwarded-For %[src] if !trusted
-  http-request add-header X-Real-IP %[src] if !trusted
-  http-request add-header X-Forwarded-Proto %[var(txn.scheme)] if !trusted
-  http-request add-header X-Forwarded-Host %[req.fhdr(host)] if !trusted
-  http-request add-header X-Forwarded-Port %[dst_port] if !trusted
-  http-request set-log-level crit if {{ var(txn.state) -m str {logging} }}
-  http-request set-var(txn.client) src if {{ var(txn.state) -m str {logging} }} !trusted
-
-  http-request set-var(txn.route) var(txn.host),concat(,txn.path,/?),map_beg({folder}/{routes})
-  http-request set-var(txn.route) var(txn.host),regsub(^[^.]*,*),concat(,txn.path,/?),map_beg({folder}/{routes}) if !has_route
-  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
-{{ var(txn.host),map_str({folder}/{secure}) -m found }}
-  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
-{{ var(txn.host),regsub(^[^.]*,*),map_str({folder}/{secure}) -m found }}
-  http-request return status 404 content-type text/plain lf-string "No service has the name %[var(txn.host)]\\n" if !has_route
-
-  acl plain var(txn.route) -m end |-
-  acl has_rules var(txn.route) -m end r
-  acl unusual_path url -m reg '^(?!(https?://[^/?#]*)?(/[a-z0-9_~-][a-z0-9._~-]*+)*+/?(\\?|$))'
-  http-request track-sc0 var(txn.route),field(2,|) table {counters} if plain
-  http-request allow if plain
-  http-request set-var(txn.normalized) str(due) if {{ var(txn.route) -m end |a |ar }} \
-|| {{ var(txn.route) -m end |o |or }} unusual_path
-lua: http-request lua.normalize if {{ var(txn.normalized) -m found }}
-  http-request deny deny_status 400 if {{ var(txn.normalized) -m str due invalid }}
-  http-request return status 404 content-type text/plain string "No service has this path\\n" \
-if {{ var(txn.route) -m beg -- -|| }}
-  http-request track-sc0 var(txn.route),field(2,|) table {counters}
-  http-request allow if !has_rules !{{ var(txn.normalized) -m found }}
-lua: http-request lua.request
-  http-request set-var(txn.recheck) bool(1) if !{{ var(txn.passed) -m found }} {{ var(txn.has_asked) -m found }} !waits
-  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }} !{{ var(txn.recheck) -m found }}
-  use_backend recheck if {{ var(txn.recheck) -m found }}
-.if !version_atleast(3.0)
-  use_backend to_hop if !safe !waits
-.endif
-{use_route}
-
-  http-response set-status 200 if {{ status 204 }} {only_grpc_status}
-lua: http-response lua.response if {{ var(txn.edits) -m found }}
-{counting}
-
-frontend auth from common
-  bind abns@auth-{instance}
-  unique-id-format {ticket}
-  http-request set-var(txn.start) date(0,ms)
-  http-request set-src ipv4(127.0.0.1) # the PROXY protocol carries a ticket only with addresses
-  http-request set-dst ipv4(127.0.0.1)
-  http-request set-var(txn.route) req.hdr(x-stackd-backend)
-  http-request del-header x-stackd-backend
-  http-request set-var(txn.unused) path,map_str({folder}/{backend_map}),map_str({folder}/{rule_map}),\
-map_beg({folder}/{guard_map}),map_str({folder}/{target_map}),map_ip({folder}/{trusted}) if FALSE
-  use_backend %[var(txn.route),field(1,|)]
-
-# An abandonable frontend cuts authentication short if the client finishes sending. Here the checks run to their end.
-backend recheck from common
-  retry-on conn-failure
-  timeout server 24d
-  http-request set-var(txn.normalized) str(due) if {{ var(txn.normalized) -m found }}
-lua: http-request lua.normalize if {{ var(txn.normalized) -m found }}
-  http-request deny deny_status 400 if {{ var(txn.normalized) -m str due invalid }}
-lua: http-request lua.request
-  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
-  server {waiting} {waiting_address} {with_ticket}
-
-backend {waiting} from abandonable
-  retry-on conn-failure
-  timeout server 24d
-  stick-table type string len 128 size 20k expire 1m store conn_cur
-  http-request track-sc1 unique-id
-  server {waiting} {waiting_address} {with_ticket}
-
-frontend wait from abandonable
-  bind unix@{folder}/{room}/{waiting_socket} uid {nobody} mode 600 accept-proxy
-  http-after-response set-header Connection close if !{{ status 101 }}
-  http-response set-status 204 if {{ status 200 }} {only_grpc_status}
-  unique-id-format %[fc_pp_unique_id]
-  http-request disable-l7-retry if !{{ method {safe_methods} }}
-  http-request set-var(txn.now) date(0,ms)
-lua: http-request lua.wait {waiting_limits}
-  http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
-{use_route}
-
-backend to_hop from common
-  retry-on conn-failure
-  timeout server 24d
-  http-response set-var(txn.task) res.hdr(x-stackd-task)
-  http-response del-header x-stackd-task
-  server hop unix@/hop.sock {with_ticket} pool-max-conn 0
-
-# The socket belongs to the newest process, whose backends may have other names than those of the ticket's process.
-frontend hop from common
-  bind unix@{folder}/{room}/hop.sock uid {nobody} mode 600 accept-proxy
-  unique-id-format %[fc_pp_unique_id]
-  timeout client 24d
-  acl same_process fc_pp_unique_id,field(4,|) -m str {instance}
-  http-request disable-l7-retry
-  http-request set-var(txn.timeout) fc_pp_unique_id,field(3,|) if {{ fc_pp_unique_id,field(3,|) -m len gt 0 }}
-  http-request set-var(txn.route) fc_pp_unique_id,field(6,|) if same_process
-  http-request set-var(txn.route) fc_pp_unique_id,field(1,|),map_str({folder}/{target_map}),field(1,|) if !same_process
-  http-response set-status 204 if {{ status 200 }} {only_grpc_status}
-  http-after-response set-header x-stackd-task %[srv_name]
-{use_route}
-
-backend {counters} from common
-  stick-table type string len 20 size 100k expire 1d store gpc({counter_count})
-{first}
-defaults tasks from common
-  http-request set-timeout server var(txn.timeout) if {{ var(txn.timeout) -m found }}
-
-{backends}"""
-"""The configuration. Lines that start with `lua:` are left out if HAProxy lacks Lua. The rule with `if FALSE` declares the maps
-that no other rule reads.
-"""
-
-_TLS_ALPN_TEMPLATE = """
-frontend first from common
-  mode tcp
-{binds}
-  maxconn {connections}
-  tcp-request inspect-delay 5s
-  tcp-request content accept if {{ req.ssl_hello_type 1 }}
-  use_backend proofs if {{ req.ssl_alpn {word} }}
-  default_backend names
-
-backend names from common
-  mode tcp
-  server entry abns@names-{instance} send-proxy-v2
-
-backend proofs from common
-  mode tcp
-  server proof abns@proofs-{instance}
-
-frontend proof from common
-  mode tcp
-  bind abns@proofs-{instance} ssl crt-list {folder}/{proofs} strict-sni alpn {word}
-  tcp-request inspect-delay 5s
-  tcp-request content reject if WAIT_END
-"""
-"""Extra HAProxy frontend for ACME tls-alpn-01 challenges. It inspects each TLS ClientHello and sends ACME servers to the
-challenge certificates.
-
-Both abstract sockets are in the proxy's own network namespace. An ACME server disconnects after the handshake. Each HTTPS
-client takes an extra hop, so this frontend exists only if tls-alpn-01 is in use.
 """
 
 
@@ -391,14 +187,15 @@ def backend_names(kind: BackendKind) -> Iterator[str]:
     return (f"{kind}{number}" for number in range(counts[kind]))
 
 
-def server_options(name: str, version: tuple[int, ...]) -> str:
+def server_options(backend: str, name: str, version: tuple[int, ...]) -> str:
     """Return the options of the HAProxy backend server `name`. The last letter of the name encodes the protocol that the task
     speaks.
     """
     if name == WAITING:
         return f"backup {_WITH_TICKET}"
     pool = f"{_POOL} {_OWN_CONNECTION}" if version >= (3, 0) else _POOL
-    return f"{_CHECKS} {pool}{_PROTOCOLS.get(name[-1], '')}"
+    weight = "weight 0 " if backend == SECOND_TRIES else ""
+    return f"{weight}{_CHECKS} {pool}{_PROTOCOLS.get(name[-1], '')}"
 
 
 def render_config(
@@ -418,7 +215,7 @@ def render_config(
     inside = [f"  bind abns@names-{instance} accept-proxy"] if options.by_tls else outside
     binds = [f"  bind fd@{number}" for number in descriptors.plain]
     binds += [f"{bind} ssl crt-list {folder}/{CERTIFICATES} strict-sni alpn h2,http/1.1" for bind in inside]
-    first = _TLS_ALPN_TEMPLATE.format(
+    first = TLS_ALPN_TEMPLATE.format(
         binds="\n".join(outside),
         connections=MAX_CONNECTIONS,
         folder=folder,
@@ -426,7 +223,7 @@ def render_config(
         word=ACME_TLS_PROTOCOL,
         instance=instance,
     )
-    template = re.sub(r"(?m)^lua:(.*\n)", r" \1" if options.has_lua else "", _TEMPLATE)
+    template = re.sub(r"(?m)^lua:(.*\n)", r" \1" if options.has_lua else "", TEMPLATE)
     return template.format(
         folder=folder,
         instance=instance,
@@ -438,7 +235,20 @@ def render_config(
         ticket=_TICKET.format(instance=instance),
         safe_methods="GET HEAD OPTIONS",
         only_grpc_status=_ONLY_GRPC_STATUS,
-        use_route=_USE_ROUTE.format(canaries=f"var(txn.route),field(1,|),map_str({folder}/{CANARY_MAP})", header=CANARY_HEADER),
+        versions=f"map_str({folder}/{VERSION_MAP})",
+        asset_ends=" ".join(f".{extension}" for extension in ASSET_EXTENSIONS),
+        second_tries=SECOND_TRIES,
+        second_try_servers="".join(_server_lines(SECOND_TRIES, servers, version)),
+        connect_ms=CONNECT_TIMEOUT_MS,
+        maintenance=MAINTENANCE,
+        maintenance_page=error_pages.MAINTENANCE.reply,
+        starting_page=error_pages.STARTING.reply,
+        unavailable_page=error_pages.UNAVAILABLE.reply,
+        unavailable_html=error_pages.UNAVAILABLE.html,
+        use_route=_USE_ROUTE,
+        use_canary=_USE_CANARY.format(
+            canaries=f"var(txn.route),field(1,|),map_str({folder}/{CANARY_MAP})", header=CANARY_HEADER
+        ),
         with_ticket=_WITH_TICKET,
         target_map=TARGET_MAP,
         mark=config_description(options) if folder else "",
@@ -494,8 +304,13 @@ def _backends(servers: Mapping[str, Mapping[str, str]], version: tuple[int, ...]
                 yield "  option abortonclose\n"
             elif kind is BackendKind.COMPRESSING:
                 yield f"  compression algo gzip\n  compression type {_COMPRESSED_TYPES}\n"
-            for name, address in servers.get(backend, {}).items():
-                yield f"  server {name} {address} {server_options(name, version)}\n"
+            yield from _server_lines(backend, servers, version)
+
+
+def _server_lines(backend: str, servers: Mapping[str, Mapping[str, str]], version: tuple[int, ...]) -> Iterator[str]:
+    yield f"  {_USE_CHOSEN_SERVER}\n"
+    for name, address in servers.get(backend, {}).items():
+        yield f"  server {name} {address} {server_options(backend, name, version)}\n"
 
 
 def listener_descriptors(text: str) -> list[int]:

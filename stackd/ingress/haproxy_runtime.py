@@ -147,7 +147,10 @@ class HaproxyRuntime:
         busy = {*(backend for backend, names in state.servers.items() if names), *(backend for backend, _ in state.draining)}
         certified = state.fingerprints.keys() & chains.keys()
         tables = plan_tables(wanted, state.maps[config.BACKEND_MAP], busy, certified, has_lua=self._has_lua)
-        changes = [change for backend_id, named in tables.servers.items() for change in self._add_servers(backend_id, named)]
+        # The choice between versions is in place before the first request can reach a new one.
+        changes = list(self._add_servers(config.SECOND_TRIES, tables.servers.get(config.SECOND_TRIES, {})))
+        changes += self._set_entries(config.VERSION_MAP, tables.maps[config.VERSION_MAP])
+        changes += [change for backend_id, named in tables.servers.items() for change in self._add_servers(backend_id, named)]
         kept = self._recently_used((state.maps[RULE_MAP].keys() | busy) - tables.maps[RULE_MAP].keys() - tables.servers.keys())
         changes += self._update_maps(tables.maps, kept)
         changes += self._drain_servers(tables.servers, kept)
@@ -221,7 +224,7 @@ class HaproxyRuntime:
                 self._idle_since.pop((backend_id, name), None)
                 self._state.draining.discard((backend_id, name))
             else:
-                options = config.server_options(name, self._version)
+                options = config.server_options(backend_id, name, self._version)
                 yield f"add server {backend_id}/{name} {_escape(address)} {options}"
                 if name != config.WAITING:
                     yield f"enable health {backend_id}/{name}"
@@ -241,16 +244,21 @@ class HaproxyRuntime:
         route's rules: routes with rules are added first and deleted last. The rule sets in `kept` are not deleted.
         """
         maps = self._state.maps
-        for name, present in maps.items():
-            changed = {key: value for key, value in wanted[name].items() if present.get(key) != value}
-            for key in sorted(changed, key=lambda key: (not entry_has_rules(changed[key]), -len(key))):
-                yield f"{'set' if key in present else 'add'} map {self._folder}/{name} {_escape(key)} {_escape(changed[key])}"
-            present |= changed
+        for name in maps:
+            yield from self._set_entries(name, wanted[name])
         for name, present in reversed(maps.items()):
             stale = present.keys() - wanted[name].keys() - kept
             for key in sorted(stale, key=lambda key: (entry_has_rules(present[key]), len(key))):
                 yield f"del map {self._folder}/{name} {_escape(key)}"
                 del present[key]
+
+    def _set_entries(self, name: str, wanted: Mapping[str, str]) -> Iterator[str]:
+        """Yield the commands that add and change the entries of one map, longest keys first."""
+        present = self._state.maps[name]
+        changed = {key: value for key, value in wanted.items() if present.get(key) != value}
+        for key in sorted(changed, key=lambda key: (not entry_has_rules(changed[key]), -len(key))):
+            yield f"{'set' if key in present else 'add'} map {self._folder}/{name} {_escape(key)} {_escape(changed[key])}"
+        present |= changed
 
     # Certificates
 

@@ -12,12 +12,21 @@ so that a host name without rules never runs Lua:
 
 A route that cannot be loaded with all of its rules answers 503. If it were left out, its requests would match a route with a
 shorter path prefix and bypass the rules.
+
+The version map has entries for a backend only while its tasks have two versions:
+
+    BACKEND.choices      the number of tasks that get new requests, unless all do
+    BACKEND.first.N      the server of each of them
+    BACKEND.fallback.N   its predecessor, or else `-`, which leaves the choice to HAProxy
+    BACKEND.mixed        present if missing assets are tried again
+    BACKEND.after.CRC    the server for that, by the checksum of the one that has answered 404
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
+import zlib
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -25,8 +34,9 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from stackd.ingress import haproxy_config as config
-from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, map_paths
+from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, RouteBackend, map_paths
 from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status
+from stackd.ingress.versions import first_choices, second_choices
 
 MAX_WORD_BYTES = 2_000
 """Maximum length of a key in one of HAProxy's maps."""
@@ -133,6 +143,7 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if backend := current.get(destination.key) or take_free(destination):
             tables.maps[config.BACKEND_MAP][destination.key] = backend
             tables.servers[backend] = servers_of(target)
+            _add_versions(tables, backend, target)
     for destination, target in targets.items():
         backend, key = tables.maps[config.BACKEND_MAP].get(destination.key, ""), f"{destination.key}-canary"
         if not backend or not (servers := servers_of(target, only_canaries=True)):
@@ -143,6 +154,22 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if second:
             tables.maps[config.BACKEND_MAP][key] = second
             tables.servers[second] = servers
+
+
+def _add_versions(tables: Tables, backend: str, target: IngressRoute | AuthService) -> None:
+    """Add a backend's entries to the version map, and the servers for its second tries."""
+    entries = tables.maps[config.VERSION_MAP]
+    if choices := first_choices(target.servers):
+        entries[f"{backend}.choices"] = str(len(choices))
+    for number, (task, predecessor) in enumerate(choices):
+        entries[f"{backend}.first.{number}"] = _server_name(target, task)
+        entries[f"{backend}.fallback.{number}"] = _server_name(target, predecessor) if predecessor else "-"
+    for task, other in second_choices(target.servers).items():
+        checksum = zlib.crc32(_server_name(target, task).encode())
+        name = _server_name(target, other)
+        entries[f"{backend}.mixed"] = "1"
+        entries[f"{backend}.after.{checksum}"] = name
+        tables.servers.setdefault(config.SECOND_TRIES, {})[name] = _server_address(target, other)
 
 
 def _add_target(tables: Tables, target: IngressRoute | AuthService, *, can_wait: bool) -> None:
@@ -210,6 +237,8 @@ def _add_routes(tables: Tables, sites: Sequence[IngressRoute], rule_sets: Mappin
         target = _target_key(site)
         waits = tables.maps[config.TARGET_MAP].get(target) == config.WAITING
         backend = config.WAITING if waits else _backend(tables, site) or _NO_ROUTE
+        if site.is_stopped and not site.servers:
+            backend = config.MAINTENANCE
         return f"{backend}|{route_id}|{len(_path_of(site))}|{rule_set}|{target}|{mode}"
 
     detours: defaultdict[str, list[str]] = defaultdict(list)
@@ -253,12 +282,18 @@ def servers_of(target: IngressRoute | AuthService, *, only_canaries: bool = Fals
     """Return the addresses of the tasks behind a route by HAProxy server name: the task ID, the port and the protocol."""
     if isinstance(target, IngressRoute) and target.is_dashboard and not only_canaries:
         return {"dashboard.0": f"unix@/{config.DASHBOARD_SOCKET}"}
-    servers = {}
-    for one in target.servers:
-        if one.is_canary or not only_canaries:
-            listener, host = one.listener or target, f"[{one.address}]" if ":" in one.address else one.address
-            servers[f"{one.task}.{listener.port}{_protocol(listener)}"] = f"{host}:{listener.port}"
-    return servers
+    tasks = (task for task in target.servers if task.is_canary or not only_canaries)
+    return {_server_name(target, task): _server_address(target, task) for task in tasks}
+
+
+def _server_name(target: IngressRoute | AuthService, task: RouteBackend) -> str:
+    listener = task.listener or target
+    return f"{task.task}.{listener.port}{_protocol(listener)}"
+
+
+def _server_address(target: IngressRoute | AuthService, task: RouteBackend) -> str:
+    host = f"[{task.address}]" if ":" in task.address else task.address
+    return f"{host}:{(task.listener or target).port}"
 
 
 def map_key(site: IngressRoute) -> str:

@@ -1,4 +1,4 @@
--- The rules of HTTP routes, as actions for HAProxy. haproxy_config.py calls them, and haproxy_tables.py fills the maps.
+-- The rules of HTTP routes, as actions for HAProxy. haproxy_template.py calls them, and haproxy_tables.py fills the maps.
 --
 -- HAProxy continues with a request after an error in an action. So each action ends by setting a variable, and the
 -- configuration refuses a request that lacks it.
@@ -9,6 +9,7 @@ local guards = Map.new(folder .. "/guards.map", Map._beg)
 local rule_texts = Map.new(folder .. "/rules.map", Map._str)
 local trusted_proxies = Map.new(folder .. "/trusted.map", Map._ip)
 
+local UNAVAILABLE_PAGE = os.getenv("STACKD_PROXY_PAGE")
 local AUTH_FRONTEND = "abns@auth-" .. os.getenv("STACKD_PROXY_INSTANCE")
 local AUTH_TIMEOUT_SECONDS = 30
 local MAX_AUTH_BODY = 40000 -- a reply must fit HAProxy's buffer
@@ -220,6 +221,16 @@ local function reply(status, body, name, value)
   return { status = status, body = body .. "\n", headers = { { "content-type", "text/plain" }, name and { name, value } } }
 end
 
+-- Answer 503. A browser gets the page of a site that is down, and any other client the reason.
+local function unavailable(txn, reason)
+  local response = reply(503, reason, "retry-after", 5)
+  if (txn.f:req_fhdr("accept") or ""):find("text/html", 1, true) then
+    response.body = UNAVAILABLE_PAGE
+    response.headers[1] = { "content-type", "text/html" }
+  end
+  return response
+end
+
 local function check_address(txn, rules)
   if not (rules.allow or rules.detour) then return end
   local client = client_address(txn)
@@ -283,7 +294,7 @@ local function check_password(txn, rules, state)
   for _, login in ipairs(rules.login or NONE) do
     if login[1] == name then
       local matches = matches_hash(txn, password, login[2])
-      if matches == nil then return reply(503, "The password cannot be verified now.", "retry-after", 5) end
+      if matches == nil then return unavailable(txn, "The password cannot be verified now.") end
       if matches then
         state.user = name
         return
@@ -347,7 +358,7 @@ local function check_forward_auth(txn, rules, state)
     if name ~= "authorization" and is_identity_header(rules, (name:gsub("_", "-"))) then txn.http:req_del_header(name) end
   end
   local response = ask_auth_service(txn, backend, authority, target)
-  if not response then return reply(503, "The authentication service did not answer.") end
+  if not response then return unavailable(txn, "The authentication service did not answer.") end
   if response.status == 401 and sign_in ~= "" then
     local back = (sign_in:find("?", 1, true) and "&rd=" or "?rd=") .. encode(original_url(txn), "[^%w._~-]")
     return reply(302, "Found", "location", sign_in .. back)
@@ -360,9 +371,10 @@ local function check_forward_auth(txn, rules, state)
   end
 end
 
-local function check_status(_, rules)
+local function check_status(txn, rules)
   local status = rules.status and tonumber(rules.status[1][1])
-  return status and reply(status, status == 404 and "Not found" or "This route is not available. `stackd status` says why.")
+  if status == 404 then return reply(404, "Not found") end
+  return status and unavailable(txn, "This route is not available. `stackd status` says why.")
 end
 
 -- Other rules

@@ -37,6 +37,7 @@ def ingress_route(view: View, resolved: ResolvedRoute, open_blob: OpenBlob) -> I
         https=resolved.router.https,
         rules=rules if rules != NO_RULES else None,
         auth=AuthService(service=auth.service.name, port=auth.port, https=auth.https) if auth is not None else None,
+        is_stopped=resolved.service.stop is not None,
     )
 
 

@@ -48,6 +48,7 @@ from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
+from stackd.manager.ingress.serving_tasks import ServingTask, serving_task, with_versions
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.manager.networks.waiting_services import WaitingServices
@@ -73,15 +74,6 @@ class _Entry(NamedTuple):
 
     site: IngressRoute
     source: ResolvedRoute
-
-
-class _Backend(NamedTuple):
-    """The node and address at which a task accepts requests."""
-
-    node_id: NodeId
-    address: str
-    is_canary: bool
-    missing_ports: tuple[int, ...]
 
 
 class RouteTable:
@@ -114,7 +106,7 @@ class RouteTable:
         """The services whose routes refer to a middleware, a secret or another service."""
         self._keys_of: defaultdict[ServiceId, set[str]] = defaultdict(set)
         """The keys of the routes whose requests, or whose authentication requests, go to each service."""
-        self._backends: dict[ServiceId, dict[TaskId, _Backend]] = {}
+        self._backends: dict[ServiceId, dict[TaskId, ServingTask]] = {}
         self._update_services([service.id for service in view.services.values()])
 
     def is_ingress_node(self, node_id: NodeId) -> bool:
@@ -293,12 +285,13 @@ class RouteTable:
 
     def _servers(self, service: ServiceId, port: int, node_id: NodeId) -> tuple[RouteBackend, ...]:
         here = bool(self._nodes.get(node_id, ("", False))[0])
-        return tuple(
-            RouteBackend(task=task, address=backend.address, is_canary=backend.is_canary)
-            for task, backend in sorted(self._backends.get(service, {}).items())
+        reachable = [
+            backend
+            for _, backend in sorted(self._backends.get(service, {}).items())
             if port not in backend.missing_ports
             if backend.node_id == node_id or (here and self._nodes.get(backend.node_id, ("", False))[0])
-        )
+        ]
+        return with_versions(reachable)
 
     def _update_services(self, ids: Iterable[ServiceId]) -> set[str]:
         """Resolve the routes of these services again, and return the keys of the routes that were added, removed or changed."""
@@ -412,7 +405,7 @@ class RouteTable:
             backends[id] = backend
         return set(self._keys_of[task.service_id]) if backend != before else set()
 
-    def _backend(self, task: Task) -> _Backend | None:
+    def _backend(self, task: Task) -> ServingTask | None:
         """Return the node and overlay address at which ingress proxies reach a task, or None if the task accepts no requests or
         shares no network with them.
         """
@@ -422,7 +415,7 @@ class RouteTable:
         if attachment is None:
             return None
         address = (attachment.v4 or attachment.v6).partition("/")[0]
-        return _Backend(task.node_id, address, task.is_canary, self._view.status_of(task.id).missing_ports)
+        return serving_task(self._view, task, address)
 
 
 def _pieces(routes: Iterable[tuple[str, IngressRoute | None]]) -> Iterator[dict[str, IngressRoute | None]]:

@@ -1,0 +1,44 @@
+"""Chooses among a route's tasks while they have two versions, so that a page finds its assets (design/079). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import cycle
+from typing import NamedTuple
+
+from stackd.ingress.desired_state import RouteBackend
+
+ASSET_EXTENSIONS = (
+    *("js", "mjs", "css", "map", "wasm"),
+    *("woff", "woff2", "ttf", "otf", "eot"),
+    *("png", "jpg", "jpeg", "gif", "svg", "webp", "avif", "ico"),
+)
+"""The ends of the paths for which a 404 is tried on the other version. `json` is missing, because APIs use it."""
+
+
+class FirstChoice(NamedTuple):
+    """A task that gets new requests, and the one that gets them while it can't be reached."""
+
+    task: RouteBackend
+    predecessor: RouteBackend | None
+
+
+def first_choices(tasks: Sequence[RouteBackend]) -> list[FirstChoice]:
+    """Return the tasks that get a route's new requests, or [] if all of them do."""
+    relieved = {task.relieves for task in tasks}
+    predecessors = {task.task: task for task in tasks if task.task in relieved}
+    if not predecessors:
+        return []
+    chosen = (task for task in tasks if task.task not in predecessors)
+    return [FirstChoice(task, predecessors.get(task.relieves) if task.relieves else None) for task in chosen]
+
+
+def second_choices(tasks: Sequence[RouteBackend]) -> dict[RouteBackend, RouteBackend]:
+    """Pair each task with a healthy one of the other version, which is asked for the assets that it lacks."""
+    outdated = [task for task in tasks if task.is_outdated]
+    newest = [task for task in tasks if not task.is_outdated]
+    pairs: dict[RouteBackend, RouteBackend] = {}
+    for own, others in ((outdated, newest), (newest, outdated)):
+        healthy = [task for task in others if not task.is_failing]
+        pairs.update(zip(own, cycle(healthy), strict=False))
+    return pairs

@@ -1,0 +1,44 @@
+"""The tasks behind a route, and their roles while they have different versions (design/079). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from stackd.base.ids import NodeId, SpecDigest
+from stackd.engine.state.model import Task
+from stackd.engine.state.traffic import is_failing, relieved_task
+from stackd.engine.state.view import View
+from stackd.ingress.desired_state import RouteBackend
+
+
+class ServingTask(NamedTuple):
+    """A task that accepts requests. `spec_version` orders the versions of its service."""
+
+    backend: RouteBackend
+    node_id: NodeId
+    missing_ports: tuple[int, ...]
+    spec: SpecDigest
+    spec_version: int
+
+
+def serving_task(view: View, task: Task, address: str) -> ServingTask:
+    """Describe a task that proxies reach at `address`."""
+    backend = RouteBackend(
+        task=task.id,
+        address=address,
+        is_canary=task.is_canary,
+        relieves=relieved_task(view, task),
+        is_failing=is_failing(view, task),
+    )
+    return ServingTask(backend, task.node_id, view.status_of(task.id).missing_ports, task.spec, task.spec_version)
+
+
+def with_versions(tasks: Sequence[ServingTask]) -> tuple[RouteBackend, ...]:
+    """Return the backends of one route, and mark those that don't have the newest version among them."""
+    if not tasks:
+        return ()
+    newest = max(tasks, key=lambda task: task.spec_version).spec
+    return tuple(replace(task.backend, is_outdated=task.spec != newest) for task in tasks)
