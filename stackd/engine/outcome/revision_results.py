@@ -26,6 +26,7 @@ from stackd.engine.outcome.members import (
     redefined_stacks,
 )
 from stackd.engine.outcome.phases import phases_of
+from stackd.engine.outcome.revert_extent import Extents, stacks_with_deferred_failure
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
@@ -201,14 +202,19 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
         key for key, scope in dirty.services.items() if scope is None or UNFILLED in scope or draft.level < OUTCOMES_LEVEL
     )
     stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
+    if stacks:
+        stacks |= stacks_with_deferred_failure(draft)
+    extents = Extents(draft)
     deferred = _stacks_of(draft, draft.more if draft.full else ())  # their outcomes may be outdated
-    _finish_releases(draft, stacks, deferred)
+    _finish_releases(draft, stacks, deferred, extents)
     for revision in open_revisions(draft, stacks | _open_with_replaced(draft), draft.changed(Revision)):
         if draft.former(Revision, revision.id) is None:
             draft.put(revision := replace(revision, has_outcomes=True))
         if deferred and not deferred.isdisjoint(revision.stacks):
             continue
         result = revision_result(draft, revision, judged_stacks(draft, revision))
+        if extents.defers(revision, result.cause):
+            continue
         if replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
@@ -216,10 +222,12 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
             _put_result(draft, revision, result)
 
 
-def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str]) -> None:
+def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str], extents: Extents) -> None:
     new = {row.stack for row in map(draft.releases.get, draft.changed(Release)) if row is not None}
     for release in open_releases(draft, sorted((stacks | new) - deferred)):
         result = release_result(draft, release)
+        if extents.defers(release, result.cause):
+            continue
         if replaces_state(release.state, result.state):
             draft.put(replace(release, state=result.state, finished_at=draft.now, cause=result.cause))
         elif release.state is result.state and release.cause and result.cause and release.cause.kind is not result.cause.kind:

@@ -5,12 +5,13 @@ Old code never starts on data that a newer version has opened. No I/O.
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Iterator, Set
 
 from msgspec.structs import replace
 
 from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
+from stackd.engine.slots.visitors import is_public_definition
 from stackd.engine.state.definitions import has_definition, has_program
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.exclusive_data import exclusive_data
@@ -26,23 +27,48 @@ def find_staying(view: View, failed: StackManifest, target: StackManifest) -> se
 
     One that the release has removed stays away if its data has gone to a successor.
     """
-    earlier = {old.name: old for old in target.services}
     staying: set[str] = set()
     opened: set[str] = set()
-    for wanted in failed.services:
-        service = view.service_named(f"{failed.name}_{wanted.name}")
-        old = earlier.get(wanted.name)
-        if service is None or service.is_deployed_job:
-            continue  # a rollback restores a job's definition without running it
-        if old is not None and has_definition(view, replace(service, next=None), old):
-            continue
+    for wanted, service, old in _changed_services(view, failed, target):
         if has_opened_data(view, service, old):
             staying.add(wanted.name)
             opened |= _data_sources(view, service)
         elif not wanted.settings.returns_with_release:
             staying.add(wanted.name)
     staying.update(old.name for old in target.services if _would_start_on(view, target.name, old, opened))
-    return staying | _added_dependencies(failed, staying, earlier.keys())
+    return staying | missing_dependencies(failed, staying, target)
+
+
+def find_staying_for_data(view: View, failed: StackManifest, target: StackManifest) -> set[str]:
+    """Return those of `find_staying` whose new version has opened their data."""
+    changed = _changed_services(view, failed, target)
+    return {wanted.name for wanted, service, old in changed if has_opened_data(view, service, old)}
+
+
+def _changed_services(
+    view: View, failed: StackManifest, target: StackManifest
+) -> Iterator[tuple[ServiceManifest, Service, ServiceManifest | None]]:
+    """Yield each service that the return to `target` would change or remove, between its new and its old definition."""
+    earlier = {old.name: old for old in target.services}
+    for wanted in failed.services:
+        service = view.service_named(f"{failed.name}_{wanted.name}")
+        old = earlier.get(wanted.name)
+        if service is None or service.is_deployed_job:
+            continue  # a rollback restores a job's definition without running it
+        if old is None or not has_definition(view, replace(service, next=None), old):
+            yield wanted, service, old
+
+
+def find_bystanders(view: View, failed: StackManifest, target: StackManifest, broken: Set[str]) -> set[str]:
+    """Return the keys of the changed, added and removed services that stay so if only the `broken` ones return."""
+    returning = set(broken)
+    if not returning <= {old.name for old in target.services}:  # a new service may have replaced a removed one
+        present = {wanted.name for wanted in failed.services}
+        removed = (old for old in target.services if old.name not in present)
+        returning.update(old.name for old in removed if not is_public_definition(view, old))
+    returning |= missing_dependencies(target, returning, failed)
+    bystanders = {service.name for service in {*failed.services} ^ {*target.services}} - returning
+    return bystanders | missing_dependencies(failed, bystanders, target)
 
 
 def keep_staying(view: View, failed: StackManifest, target: StackManifest, staying: Set[str]) -> StackManifest:
@@ -106,14 +132,15 @@ def _would_start_on(view: View, stack: str, old: ServiceManifest, opened: Set[st
     return not (service.is_deployed_job or has_program(view, service, service.spec, old))
 
 
-def _added_dependencies(failed: StackManifest, staying: Set[str], earlier: Set[str]) -> set[str]:
-    """Return the services that the release has added, and that the `staying` ones need, directly or not."""
-    needs = {wanted.name: wanted.settings.depends_on for wanted in failed.services}
+def missing_dependencies(stack: StackManifest, keys: Set[str], other: StackManifest) -> set[str]:
+    """Return the services of `stack` that those with `keys` need, directly or not, and that its `other` version lacks."""
+    needs = {wanted.name: wanted.settings.depends_on for wanted in stack.services}
+    missing = needs.keys() - {service.name for service in other.services}
     found: set[str] = set()
-    left = list(staying)
+    left = list(keys)
     while left:
         for dependency in needs.get(left.pop(), ()):
-            if dependency.service in needs and dependency.service not in earlier and dependency.service not in found:
+            if dependency.service in missing and dependency.service not in found:
                 found.add(dependency.service)
                 left.append(dependency.service)
     return found

@@ -92,6 +92,11 @@ def revert_targets(view: View, history: Sequence[Release]) -> Iterator[tuple[Rel
             yield release, served
 
 
+def last_served_stack(view: View, history: Sequence[Release]) -> StackManifest | None:
+    """Return the definition that a revert of the last release in `history` starts from, or None."""
+    return next((content_of(view, served.manifest) for _, served in revert_targets(view, history)), None)
+
+
 def rollback_targets(view: View, history: Sequence[Release]) -> Iterator[Release]:
     """Yield the releases to which repeated rollbacks of a stack return: those whose changes worked, each content once."""
     seen = []

@@ -7,9 +7,12 @@ from typing import NamedTuple
 
 from stackd.engine.admit.inputs import Mixture
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.staying_services import find_staying, has_opened_data, keep_staying
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.outcome.revert_extent import Extent, revert_extent
+from stackd.engine.outcome.revision_results import failures_of
+from stackd.engine.outcome.staying_services import find_bystanders, find_staying, has_opened_data, keep_staying
+from stackd.engine.state.manifest import StackManifest, mix_stacks
 from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.release_history import current_manifest
 from stackd.engine.state.releases import Release
 from stackd.engine.state.view import View
@@ -33,20 +36,28 @@ def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: S
     """
     targets: dict[Release, StackManifest] = {}
     mixtures = []
+    is_whole = revert_extent(view, failed, failed.changed or ()) is Extent.WHOLE
+    waiting = (service for service, cause in failures_of(view, failed) if cause.kind is CauseKind.DEPENDENCY)
+    broken = {service.name for service in (*blamed, *waiting)}
     for release, target in plan.targets.items():
         present = current_manifest(view, target.name)
         if present is None:
-            if target.returns_on_failure and not plan.prune:  # a new stack may be this one under another name
+            if is_whole and target.returns_on_failure and not plan.prune:  # a new stack may be this one under another name
                 targets[release] = target
             continue
         if not present.returns_on_failure:
             continue
         staying = find_staying(view, present, target)
+        if not is_whole:
+            keys = {wanted.name for wanted in present.services if f"{present.name}_{wanted.name}" in broken}
+            staying |= find_bystanders(view, present, target, keys)
         if any(_cannot_return(view, service, present, target, staying) for service in blamed if service.stack == target.name):
             continue
         mixed = keep_staying(view, present, target, staying)
         if set(mixed.services) == set(present.services):
             continue
+        if not is_whole:  # the configs and secrets stay too, which other stacks may use
+            mixed = mix_stacks(present, target, mixed.services)
         targets[release] = mixed
         if staying:
             mixtures.append(Mixture(origin=target, stayed=tuple(sorted(staying))))

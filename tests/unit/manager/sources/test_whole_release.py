@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 
 LINE = {"defaults": "1.3"}
 DATA = {"volumes": ["data:/srv"]}
+PUBLISHED = {"ports": ["8080:80"]}
 PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}
 JOB = {"deploy": {"mode": "replicated-job", "restart_policy": {"condition": "none"}}}
 MIGRATED = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
@@ -100,7 +101,7 @@ def test_service_that_is_left_behind_is_named_with_the_command_that_returns_it(t
 def test_service_whose_data_was_opened_stays_until_a_user_rolls_back(tell):
     async def story(team):
         await team.push(shop=stack(web="app:1", worker="app:1", db=("db:1", DATA)))
-        error = await release(team, stack(web="bad", worker="app:2", db=("db:2", DATA)), 6)
+        error = await release(team, stack(web=("bad", PUBLISHED), worker="app:2", db=("db:2", DATA)), 6)
         assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:2"}
         for text in (error, await team.run("status")):
             assert "which has opened their data: shop_db" in text
@@ -190,7 +191,7 @@ def test_completed_migration_is_named_and_no_version_of_it_runs_again(tell, data
         def files(version, web, db):
             return stack(
                 migrate=(version.replace("app", "migration"), JOB),
-                web=(web, MIGRATED),
+                web=(web, MIGRATED | PUBLISHED),
                 worker=(version, MIGRATED),
                 db=(db, DATA),
             )
@@ -235,7 +236,7 @@ def test_apply_follows_the_line_unless_its_option_says_otherwise(tell, tmp_path,
         file = tmp_path / "wiki.yaml"
         file.write_text(stack(web="app:1", worker="app:1", db=("db:1", DATA)))
         await team.run(f"apply -f {file}", 0)
-        file.write_text(stack(web="bad", worker="app:2", db=("db:2", DATA)))
+        file.write_text(stack(web=("bad", PUBLISHED), worker="app:2", db=("db:2", DATA)))
         error = (await team.run(f"apply -f {file} {option}", 6)).partition("error")[2]
         await asyncio.sleep(60)
         assert images(team, "wiki") == {"web": "app:1", "worker": worker, "db": "db:2"}

@@ -1,0 +1,50 @@
+"""Finds the services that visitors need: those with a route or a published port, and their inner tiers. No I/O."""
+
+from __future__ import annotations
+
+from stackd.engine.slots.dependencies import reachable
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.inner_ports import inner_ports
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import Service
+from stackd.engine.state.routes import routers_of
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.spec.document import ServiceDocument
+from stackd.spec.tiers import is_known_worker
+
+
+def serves_visitors(view: View, service: Service) -> bool:
+    """Return True for a routed or published service, and for what that depends on, except for workers."""
+    if _is_public(view, service):
+        return True
+    if not any(_is_public(view, dependent) for dependent in reachable(service, view.dependents_of)):
+        return False
+    return not (is_known_worker(outline_of(view, service)) or _listens_nowhere(view, service))
+
+
+def is_public_definition(view: View, definition: ServiceManifest) -> bool:
+    return bool(definition.settings.routes or spec_of(view, definition.spec).ports)
+
+
+def outline_of(view: View, service: Service) -> ServiceDocument:
+    """Return the parts of a service's file by which the `defaults` line recognizes its kind."""
+    container = spec_of(view, service.spec).container
+    return ServiceDocument(
+        name=service.name.removeprefix(f"{service.stack}_"),
+        path="",
+        image=container.image,
+        entrypoint=container.entrypoint or (),
+        command=container.command or (),
+    )
+
+
+def _is_public(view: View, service: Service) -> bool:
+    return bool(routers_of(view, service) or spec_of(view, service.spec).ports)
+
+
+def _listens_nowhere(view: View, service: Service) -> bool:
+    """Return True if nodes have reported the sockets of a service's running tasks, and none is open to other services."""
+    statuses = (view.status_of(task.id) for task in view.each_task_of_service(service.id))
+    reported = [status for status in statuses if status.state is TaskState.RUNNING and status.listeners is not None]
+    return bool(reported) and not any(inner_ports(service, status) for status in reported)
