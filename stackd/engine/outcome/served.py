@@ -1,7 +1,7 @@
 """Judges what has served of a stack's current release, before a deployment replaces it (design/061). No I/O.
 
 Each service is judged by itself, so a stopped or broken neighbour hides nothing. One without a working version keeps what the
-previous record has for it.
+previous record has for it. So does the working half of an unfinished release, if a revert would have returned it.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.engine.outcome.revert_extent import Extent, Extents
+from stackd.engine.outcome.staying_services import find_staying
 from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.readiness import has_converged
@@ -35,10 +37,10 @@ class Judgement(NamedTuple):
     specs: tuple[SpecRow, ...] = ()
 
 
-def judge_release(view: View, history: Sequence[Release]) -> Judgement | None:
+def judge_release(view: View, history: Sequence[Release], extents: Extents) -> Judgement | None:
     """Return what has served of the last release in `history`, or None if its definition is not stored."""
     row = view.manifests.get(history[-1].manifest)
-    return _Judge(view, history, row.stack).judge() if row is not None else None
+    return _Judge(view, history, row.stack).judge(extents) if row is not None else None
 
 
 def is_changed_since_release(view: View, history: Sequence[Release]) -> bool:
@@ -65,7 +67,7 @@ class _Judge:
             self._fallbacks = {old.name: old for old in self._earlier.stack.services if old.name not in unproven}
         self._specs: list[SpecRow] = []
 
-    def judge(self) -> Judgement:
+    def judge(self, extents: Extents) -> Judgement:
         unfinished_jobs = self._unfinished_jobs()
         untested = {dependency.service for job in unfinished_jobs for dependency in job.settings.depends_on}
         working: dict[str, ServiceManifest] = {}
@@ -77,6 +79,8 @@ class _Judge:
         is_target = not unfinished_jobs and self._have_changes_worked(working)
         if not is_target:  # jobs go with the programs that they were released for
             working = {name: version for name, version in working.items() if version.settings.mode not in JOB_MODES}
+            on_trial = self._versions_on_trial(extents)
+            working = {name: version for name, version in working.items() if version not in on_trial}
         versions = self._fallbacks | working
         crash_loops = tuple(wanted.name for wanted in self._defined.services if self._is_crash_loop(wanted, versions))
         completed_jobs = tuple(wanted.name for wanted in self._defined.services if self._has_completed(wanted))
@@ -112,6 +116,19 @@ class _Judge:
 
     def _service(self, wanted: ServiceManifest) -> Service | None:
         return self._view.service_named(f"{self._defined.name}_{wanted.name}")
+
+    def _versions_on_trial(self, extents: Extents) -> list[ServiceManifest]:
+        """Return the changes that stand or fall with the rest of a release, if that is replaced before it has a result."""
+        revision = self._view.revisions.get(self._release.revision)
+        if revision is None or not revision.may_revert or self._release.state is not RevisionState.ROLLING:
+            return []
+        if self._earlier is None or extents.of(revision, self._defined.name) is not Extent.WHOLE:
+            return []
+        changes = [wanted for wanted in self._defined.services if wanted not in self._earlier.stack.services]
+        if revision.reverts:
+            return changes
+        staying = find_staying(self._view, self._defined, self._earlier.stack)
+        return [wanted for wanted in changes if wanted.name not in staying]
 
     def _unfinished_jobs(self) -> list[Service]:
         """Return the migrations and smoke tests that the release has yet to pass."""

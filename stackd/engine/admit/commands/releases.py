@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision, Mixture, RestoreStacks
+from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.outcome.served import Judgement, judge_release
 from stackd.engine.slots.manifest_retention import entry_has_space
@@ -31,13 +32,14 @@ class Outgoing(NamedTuple):
 
 def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
     outgoing = Outgoing(set(), {})
+    extents = Extents(view)
     for stack in differing_stacks(view, given, set()):
         history = view.stored_releases(stack.name)
         if not history or history[-1].replaced_at or given.leaves(stack.name):
             continue
         if not history[-1].has_worked and has_fallen_back(view, stack):
             outgoing.fallen_back.add(stack.name)
-        if (judgement := judge_release(view, history)) is not None:
+        if (judgement := judge_release(view, history, extents)) is not None:
             outgoing.judgements[stack.name] = judgement
     return outgoing
 
