@@ -28,6 +28,7 @@ from stackd.engine.admit.commands.legacy_releases import store_implied_releases
 from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
 from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.commands.promotion import track_health
+from stackd.engine.admit.commands.reinstatement import reinstate_displaced, watch_reverts
 from stackd.engine.admit.commands.revert import revert_failed
 from stackd.engine.admit.commands.update_order import apply_pending_version
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
@@ -118,6 +119,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         run_stage("previews", partial(expire_previews, draft, dirty))
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
+        run_stage("reinstatement", partial(reinstate_displaced, draft, dirty))
     run_stage("paths", partial(record_blocked_paths, draft, dirty))
     run_stage("deadlines", partial(extend_deadlines, draft))
     run_stage("stops", partial(mark_waiting_stops, draft, dirty))
@@ -146,6 +148,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
     run_stage("ordered stops", partial(review_ordered_stops, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
+    run_stage("failed reverts", partial(watch_reverts, draft, dirty))
     run_stage("holds", partial(free_recovered_groups, draft))
     run_stage("health", partial(track_health, draft, dirty))
     run_stage("candidates", partial(track_candidates, draft, dirty))

@@ -68,6 +68,10 @@ class ApplicationWorld(SimulatedWorld):
         role, build = _parse_image(image)
         if role == "migrate" or build.kind == "unpullable":
             return super()._behaviour_of(image)
+        if role == "worker" and build.kind == "crash":
+            return ImageBehaviour(sockets=(), exits_after=1, exit_code=1)
+        if role == "worker" and build.kind == "sick":  # it fails after web has taken over
+            return ImageBehaviour(sockets=(), start_seconds=3 * LOAD_SECONDS, exits_after=2 * LOAD_SECONDS, exit_code=1)
         if role == "worker":
             return ImageBehaviour(sockets=())
         if role == "proxy":
@@ -98,3 +102,19 @@ async def change_all_behind_the_proxy(run):
 @application_operation("restart-stack", lambda run: not run.is_stopped)
 async def restart_stack(run):
     await accepted(run, "restart", STACK, *NO_TIMEOUT)
+
+
+def _with_broken_worker(run, kind):
+    number = run.next_number()
+    return run.release._replace(build=Build(number), worker=Build(number, kind))
+
+
+@application_operation("new-password")
+async def change_database_beside_broken_worker(run):
+    await commit(run, _with_broken_worker(run, "crash")._replace(database_setting=len(run.commits)))
+
+
+@application_operation("one-way")
+async def migrate_beyond_old_web_beside_broken_worker(run):
+    run.world.obstructed.add(("web", run.release.build))
+    await commit(run, _with_broken_worker(run, "sick"))

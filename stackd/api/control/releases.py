@@ -14,6 +14,7 @@ class StackReleaseView(RevisionView, frozen=True, kw_only=True):
 
     - `images`: the image of each service, by its key in the stack file.
     - `restores`: for a rollback, the number of the release to which it returned.
+    - `stayed`: the keys of the services that have a later version than that release.
     - `is_held`: it was rolled back, and its source still has it.
     """
 
@@ -22,6 +23,7 @@ class StackReleaseView(RevisionView, frozen=True, kw_only=True):
     is_current: bool
     is_held: bool = False
     restores: int = 0
+    stayed: tuple[str, ...] = ()
 
 
 class ReleasesRequest(Message, frozen=True, kw_only=True):

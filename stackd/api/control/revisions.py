@@ -121,6 +121,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     may_revert: bool = False
     """A failure may be followed by an automatic revert."""
     remains: tuple[RemainsView, ...] = ()
+    may_reinstate: bool = False
+    """It is a revert whose old version is failing, and another revision may bring back the version that it replaced."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

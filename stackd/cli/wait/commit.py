@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import replace
 
 import click
@@ -71,12 +72,16 @@ class CommitWait:
             poll_until(self._is_reverted, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
         if self.result.state is CommitState.CONVERGED:
             return
-        error = self._error(report)
-        if self.result.state is CommitState.ROLLED_BACK and isinstance(error, RolloutError):
+        records = None
+        if self.result.state is CommitState.ROLLED_BACK:
             records = find_failure(self._daemon, OwnRevision(self._is_deployment))
-            if records is not None:
-                records = yield from revert_reports(self._daemon, records, limit.remaining())
-                add_unfinished_revert(error, records)
+        if records is not None and records.revert is not None:
+            records = yield from revert_reports(self._daemon, records, limit.remaining())
+            with suppress(StackdError):  # the failure matters more than what has become of its revert
+                self._is_reverted()
+        error = self._error(report)
+        if records is not None and isinstance(error, RolloutError):
+            add_unfinished_revert(error, records)
         raise error
 
     def _is_deployment(self, revision: RevisionView) -> bool:

@@ -60,19 +60,26 @@ def revert_reports(
     """Report the progress of a revert until it ends, stalls or the time is up, and return the latest records. The services
     that it doesn't change keep their `earlier` verdicts.
     """
-    if records.revert is None or records.revert.result != "rolling":
+    if records.revert is None or not (records.revert.result == "rolling" or records.revert.may_reinstate):
         return records
     reverted = frozenset(change.service for change in records.revert.changes)
-    others = [verdict for verdict in earlier if verdict.name not in reverted]
     failed_id = records.failed.id
+    followed = records.revert.id
     deployment = OwnRevision(lambda revision: revision.id == failed_id)
-    names = (*sorted(reverted), *(verdict.name for verdict in others))
-    for services in polls(lambda: _try_to_list(daemon, names), timeout):
+    names = {*reverted, *(verdict.name for verdict in earlier)}
+    for services in polls(lambda: _try_to_list(daemon, tuple(sorted(names))), timeout):
         latest = _try_to_find(daemon, deployment)
         if latest is None or latest.revert is None:
             break
+        is_corrected = latest.revert.id != followed
+        followed = latest.revert.id
         records = latest
-        yield _progress(services, reverted, others)
+        reverted |= {change.service for change in latest.revert.changes}
+        names.update(reverted)
+        others = [verdict for verdict in earlier if verdict.name not in reverted]
+        yield _progress(services, reverted, others, latest.failed)
+        if is_corrected or latest.revert.may_reinstate:
+            continue
         is_returning = any(_will_end(service) for service in services if service.name in reverted)
         if latest.revert.result != "rolling" or not is_returning:
             break
@@ -120,9 +127,12 @@ def _will_end(service: ServiceView) -> bool:
     return outcome is not None and outcome.state == "rolling" and outcome.has_deadline and not service.stopped
 
 
-def _progress(services: Sequence[ServiceView], reverted: frozenset[str], others: Sequence[Verdict]) -> Report:
+def _progress(
+    services: Sequence[ServiceView], reverted: frozenset[str], others: Sequence[Verdict], failed: RevisionView
+) -> Report:
     versions = {service.name: service.spec_version for service in services if service.name in reverted}
-    expectation = RolloutExpectation(tuple(versions), submissions=versions, undone=reverted)
+    staying = {name for remains in failed.remains for name in remains.services}
+    expectation = RolloutExpectation(tuple(versions), submissions=versions, undone=reverted - staying)
     return Report.of_services(services, (*verdicts(services, expectation), *others))
 
 
@@ -157,6 +167,8 @@ def _revert_error(failed: RevisionView, revert: RevisionView) -> RolledBack:
         summary = f"source {failed.source}: {', '.join(stacks)} {'was' if len(stacks) == 1 else 'were'} reverted"
     elif failed.source:
         summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
+    if any(remains.services for remains in failed.remains):
+        summary += " in part"
     hint = "run `stackd history` to see both revisions, then deploy a fixed version"
     if failed.snapshots:
         target = stacks[0] if len(stacks) == 1 else revert.id

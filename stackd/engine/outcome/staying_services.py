@@ -78,13 +78,16 @@ def keep_staying(view: View, failed: StackManifest, target: StackManifest, stayi
     services = {old.name: old for old in target.services if old.name not in staying}
     for wanted in failed.services:
         service = view.service_named(f"{failed.name}_{wanted.name}")
-        if service is None or wanted.name not in staying:
-            continue
-        if has_definition(view, service, wanted):
-            services[wanted.name] = wanted
-        else:  # it was changed by hand since
-            services[wanted.name] = replace(wanted, spec=service.submitted.spec, settings=service.submitted.settings)
+        if service is not None and wanted.name in staying:
+            services[wanted.name] = with_manual_changes(view, service, wanted)
     return mix_stacks(target, failed, (services[name] for name in sorted(services)))
+
+
+def with_manual_changes(view: View, service: Service, defined: ServiceManifest) -> ServiceManifest:
+    """Return the definition whose deployment leaves a service as it is."""
+    if has_definition(view, service, defined):
+        return defined
+    return replace(defined, spec=service.submitted.spec, settings=service.submitted.settings)
 
 
 def has_opened_data(view: View, service: Service, old: ServiceManifest | None) -> bool:

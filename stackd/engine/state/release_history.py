@@ -56,11 +56,27 @@ def has_failed_release(view: View, stack: str) -> bool:
     return release is not None and not release.has_worked and release.state is not RevisionState.ROLLING
 
 
+def rejected_release(history: Sequence[Release]) -> Release | None:
+    """Return the release from which a stack's last one has returned, or None if that is no rollback."""
+    if len(history) < 2 or not history[-1].restores:
+        return None
+    if (revert := history[-1].revert) is None:
+        return history[-2]
+    return next((release for release in history if release.number == revert.rejected), None)
+
+
+def rejected_stack(view: View, stack: str) -> StackManifest | None:
+    """Return the definition of a stack's `rejected_release`, if it is stored."""
+    rejected = rejected_release(view.stored_releases(stack))
+    return content_of(view, rejected.manifest) if rejected is not None else None
+
+
 def is_reverted_by_settings(view: View, history: Sequence[Release]) -> bool:
     """Return True if a stack's last release is an automatic revert that only the settings of its services have asked for."""
-    if len(history) < 2 or not history[-1].restores or history[-1].principal != SYSTEM:
+    rejected = rejected_release(history)
+    if rejected is None or history[-1].principal != SYSTEM:
         return False
-    failed = view.revisions.get(history[-2].revision)
+    failed = view.revisions.get(rejected.revision)
     return failed is not None and not failed.reverts
 
 
@@ -110,7 +126,11 @@ def needed_releases(view: View, history: Sequence[Release]) -> list[Release]:
     """Return the releases that an existing stack never loses: the current one, the last that worked, and its next targets."""
     worked = [release for release in history[:-1] if release.has_worked]
     last_served = [release for release, _ in islice(served_before(history), 1)]
-    return [*history[-1:], *last_served, *worked[-TARGETS_KEPT:], *islice(rollback_targets(view, history), TARGETS_KEPT)]
+    needed = [*history[-1:], *last_served, *worked[-TARGETS_KEPT:], *islice(rollback_targets(view, history), TARGETS_KEPT)]
+    rejected = rejected_release(history)
+    if rejected is not None and (history[-1].may_reinstate or history[-1].not_started):
+        needed.append(rejected)  # services run it, or may have to
+    return needed
 
 
 def lacks_migrations(history: Sequence[Release], same: Sequence[Release]) -> bool:

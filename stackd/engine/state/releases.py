@@ -38,6 +38,21 @@ class Served(Record):
     completed_jobs: tuple[str, ...] = ()
 
 
+class Revert(Record):
+    """The facts of an automatic revert that let services go back if their old version doesn't start.
+
+    - `rejected`: the number of the release that has failed.
+    - `displaced`: the services that ran that release without a failure, and can still get it again.
+    - `not_started`: the services that have got it again, because their old version has failed.
+    """
+
+    needs_level: ClassVar[int] = 10
+
+    rejected: int
+    displaced: tuple[str, ...]
+    not_started: tuple[str, ...] = ()
+
+
 class Release(Record, tag="release"):
     """One definition of a stack, from its deployment until it was replaced. Releases of a stack are numbered from 1.
 
@@ -48,6 +63,7 @@ class Release(Record, tag="release"):
     - `is_undone`: a rollback with data has discarded what its migrations did.
     - `served`: set when a deployment replaces it. Rollbacks and reverts read it through `what_served`.
     - `stayed`: the services that a revert has left on a later version than that of the release which it `restores`.
+    - `revert`: set for an automatic revert, and for the releases that correct it.
     """
 
     needs_level: ClassVar[int] = RELEASES_LEVEL
@@ -70,10 +86,20 @@ class Release(Record, tag="release"):
     is_undone: bool = False
     served: Annotated[Served | None, since(9)] = None
     stayed: Annotated[tuple[str, ...], since(9)] = ()
+    revert: Annotated[Revert | None, since(10)] = None
 
     @property
     def key(self) -> str:
         return f"{self.stack}/{self.number}"
+
+    @property
+    def may_reinstate(self) -> bool:
+        """Return True for a current revert that has yet to work, and has displaced a version that did."""
+        return self.revert is not None and bool(self.revert.displaced) and not (self.replaced_at or self.has_worked)
+
+    @property
+    def not_started(self) -> tuple[str, ...]:
+        return self.revert.not_started if self.revert is not None else ()
 
     @property
     def what_served(self) -> Served | None:

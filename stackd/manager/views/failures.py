@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release, rollback_cause
 from stackd.manager.views.ports import UNSERVED_PORT
 from stackd.manager.views.problems import COMMIT_DIGITS
-from stackd.manager.views.remains import remains_of, with_remains
+from stackd.manager.views.remains import describe_return, remains_of, with_remains
 from stackd.manager.views.service_health import failure_cause
 from stackd.manager.views.traffic import SERVER_ERRORS
 
@@ -154,6 +154,8 @@ def _describe(view: View, release: Release, main: ProblemView) -> ProblemView:
     if main.kind in _HOLDS and release.cause is not None and not main.expected:
         what = f"release {release.number} of {release.stack} ({release.label[:COMMIT_DIGITS]}) failed and was rolled back"
         main = replace(main, what=what, why=release.cause.message)
+    if (current := current_release(view, release.stack)) is not None and current.not_started:
+        main = replace(main, next="deploy a fixed version")  # the usual hint also offers the one that doesn't start
     effects = [main.effect, _describe_versions(view, release)]
     together: set[str] = set()
     if main.kind == "held" and (source := view.sources.get(main.source)) is not None and source.hold is not None:
@@ -175,7 +177,7 @@ def _describe_versions(view: View, failed: Release) -> str:
     if current is None:
         return f"{failed.stack} was removed"
     if current.restores and current != failed:
-        return f"{failed.stack} is back on release {current.restores} ({current.label[:COMMIT_DIGITS]})"
+        return f"{describe_return(current)} ({current.label[:COMMIT_DIGITS]})"
     services = (service for service in view.services_of_stack(failed.stack) if not (service.iteration or service.removing))
     previous = [service.name for service in services if service.next is not None or rollback_cause(view, service)]
     if not previous:

@@ -7,6 +7,7 @@ from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.visitors import outline_of
 from stackd.engine.state.exclusive_data import exclusive_data
 from stackd.engine.state.inner_ports import numbered_ports
 from stackd.engine.state.model import Service
@@ -14,7 +15,6 @@ from stackd.engine.state.routes import routes_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
-from stackd.spec.document import ServiceDocument
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.stack import ServiceSettings, UpdateOrder
 from stackd.spec.tiers import is_known_store, is_known_worker
@@ -63,12 +63,5 @@ def _serves_requests(view: View, service: Service) -> bool:
         return False
     if not any(numbered_ports(task.must_serve) for task in view.each_task_of_service(service.id)):
         return False
-    container = spec_of(view, service.spec).container
-    outline = ServiceDocument(
-        name=service.name.removeprefix(f"{service.stack}_"),
-        path="",
-        image=container.image,
-        entrypoint=container.entrypoint or (),
-        command=container.command or (),
-    )
+    outline = outline_of(view, service)
     return not (is_known_store(outline) or is_known_worker(outline))

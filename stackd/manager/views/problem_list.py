@@ -46,7 +46,7 @@ from stackd.manager.views.problems import (
 )
 from stackd.manager.views.pushed_images import pushed_image_problems
 from stackd.manager.views.releases import hold_problems
-from stackd.manager.views.remains import revert_problems
+from stackd.manager.views.remains import failed_revert_problems, revert_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.unenforced_limits import limit_problems
@@ -79,6 +79,7 @@ FINDERS = (
     Finder("backups", backup_problems),
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("reverts", lambda view, _now: revert_problems(view)),
+    Finder("failed reverts", lambda view, _now: failed_revert_problems(view)),
     Finder("drills", drill_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("builds", lambda view, _now: build_problems(view)),

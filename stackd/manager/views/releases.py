@@ -58,6 +58,7 @@ def release_view(view: View, history: Sequence[Release], release: Release) -> St
         is_current=release == history[-1] and stack in view.stacks,
         is_held=hold is not None and hold.release == release.number,
         restores=release.restores,
+        stayed=release.stayed,
     )
     if (rollback := rollback_of(history, release)) is not None:
         shown = replace(shown, rolled_back_by=str(rollback.principal))

@@ -11,16 +11,25 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.api.control.revisions import RemainsView
-from stackd.api.views import KNOW, ProblemView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
+from stackd.base.ids import SpecDigest
+from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import has_opened_data
+from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.slots import is_live
 from stackd.engine.state.definitions import has_program
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.release_history import is_reverted_by_settings, revert_targets, rollback_targets
+from stackd.engine.state.release_history import (
+    is_reverted_by_settings,
+    last_served_stack,
+    rejected_release,
+    rollback_targets,
+)
 from stackd.engine.state.releases import Release
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import PORT_RULE_SWITCH
-from stackd.manager.views.line_advice import advise_line
+from stackd.manager.views.failure_advice import advise_on_failure
 from stackd.manager.views.stack_results import release_evidence
 
 
@@ -36,21 +45,24 @@ def remains_of(view: View, stack: str) -> RemainsView | None:
     history = view.stored_releases(stack)
     if not history or stack not in view.stacks:
         return None
-    is_undone = bool(history[-1].restores)
-    until_failure = history[:-1] if is_undone else history
-    if not until_failure:
+    current = history[-1]
+    is_undone = bool(current.restores)
+    failed = rejected_release(history) if is_undone else current
+    if failed is None:
         return None
-    failed = until_failure[-1]
     if not is_undone and (failed.cause is None or failed.has_worked):
         return None
-    holdovers = list(_find_holdovers(view, until_failure))
-    notes = list(_describe_holdovers(view, failed, holdovers, history[-1].stayed))
+    holdovers = list(_find_holdovers(view, history[: history.index(failed) + 1]))
+    notes = list(_describe_holdovers(view, failed, holdovers, current.stayed))
+    if current.not_started:
+        notes.insert(0, _describe_failed_start(current))
     if is_undone and failed.served is not None:
         notes += (f"{stack}_{job} has completed, and is not undone" for job in failed.served.completed_jobs)
-    advice = tuple(dict.fromkeys(_advice(view, failed)))
+    advice = tuple(dict.fromkeys(advise_on_failure(view, failed)))
     if not (holdovers or notes or advice):
         return None
-    can_return = bool(holdovers) and any(rollback_targets(view, history))
+    is_pointless = bool(current.not_started) or (is_undone and not current.stayed)
+    can_return = bool(holdovers) and not is_pointless and any(rollback_targets(view, history))
     return RemainsView(
         stack=stack,
         revision=failed.revision,
@@ -65,18 +77,26 @@ def remains_of(view: View, stack: str) -> RemainsView | None:
 def _find_holdovers(view: View, history: Sequence[Release]) -> Iterator[_Holdover]:
     """Yield the services that run a program which the last release in `history` has brought."""
     failed = view.manifests.get(history[-1].manifest)
-    before = next((view.manifests.get(served.manifest) for _, served in revert_targets(view, history)), None)
+    before = last_served_stack(view, history)
     if failed is None or before is None:
         return
-    earlier = {old.name: old for old in before.stack.services}
+    earlier = {old.name: old for old in before.services}
     for wanted in failed.stack.services:
         service = view.service_named(f"{failed.stack.name}_{wanted.name}")
         if service is None or service.is_deployed_job or service.stop is not None:
             continue
         old = earlier.get(wanted.name)
-        is_unchanged = old is not None and has_program(view, service, service.spec, old)
-        if has_program(view, service, service.spec, wanted) and not is_unchanged:
+        brought = (spec for spec in _lasting_specs(view, service) if has_program(view, service, spec, wanted))
+        if any(old is None or not has_program(view, service, spec, old) for spec in brought):
             yield _Holdover(service, old)
+
+
+def _lasting_specs(view: View, service: Service) -> set[SpecDigest]:
+    """Return a service's spec, and those of the tasks that keep serving because the change to it has failed."""
+    if outcome_of(view, service).cause is None:
+        return {service.spec}
+    serving = (task for task in view.each_task_of_service(service.id) if is_live(task) and is_ready(view, task))
+    return {service.spec, *(task.spec for task in serving)}
 
 
 def _describe_holdovers(view: View, failed: Release, holdovers: Sequence[_Holdover], stayed: Sequence[str]) -> Iterator[str]:
@@ -91,21 +111,22 @@ def _describe_holdovers(view: View, failed: Release, holdovers: Sequence[_Holdov
         yield f"still on release {failed.number}, which has opened their data: {', '.join(with_data)}"
 
 
-def _advice(view: View, failed: Release) -> Iterator[str]:
-    """Yield the settings that would have avoided the failure of a release, or its outage."""
-    manifest = view.manifests.get(failed.manifest)
-    if manifest is None:
-        return
-    for wanted in manifest.stack.services:
-        service = view.service_named(f"{failed.stack}_{wanted.name}")
-        rollout = view.rollouts.get(service.id) if service is not None else None
-        if service is None or rollout is None or rollout.started_at < failed.created_at:
-            continue
-        if rollout.lacked_ports:
-            yield PORT_RULE_SWITCH
-        has_worked_before = service.has_worked or (service.previous is not None and not service.previous.is_unproven)
-        if has_worked_before and (advice := advise_line(view, service, wanted.settings)):
-            yield advice
+def describe_return(current: Release) -> str:
+    """Say how far the rollback that is a stack's `current` release has come. The text ends with its target."""
+    if current.state in (RevisionState.FAILED, RevisionState.ROLLED_BACK):
+        progress = "has failed to return to"
+    elif current.stayed:
+        progress = "is only partly back on"
+    elif current.state is RevisionState.ROLLING:
+        progress = "is returning to"
+    else:
+        progress = "is back on"
+    return f"{current.stack} {progress} release {current.restores}"
+
+
+def _describe_failed_start(current: Release) -> str:
+    names = ", ".join(f"{current.stack}_{key}" for key in current.not_started)
+    return f"the previous version of {names} didn't start"
 
 
 def with_remains(problem: ProblemView, remains: RemainsView) -> ProblemView:
@@ -121,10 +142,9 @@ def revert_problems(view: View) -> Iterator[ProblemView]:
         if stack.owner.source:
             continue
         history = view.stored_releases(stack.name)
-        if not is_reverted_by_settings(view, history):
+        failed = rejected_release(history)
+        if failed is None or not is_reverted_by_settings(view, history):
             continue
-        failed = history[-2]
-        evidence = release_evidence(view, failed)
         problem = ProblemView(
             level=KNOW,
             kind="rolled-back",
@@ -134,8 +154,39 @@ def revert_problems(view: View) -> Iterator[ProblemView]:
             what=f"release {failed.number} of {stack.name} was rolled back",
             why=failed.cause.message if failed.cause is not None else "another stack of its deployment has failed",
             next="deploy a version that works",
-            effect=f"{stack.name} is back on release {history[-1].restores}",
-            evidence=tuple(line for task in evidence for line in (f"{task.task}: {task.message}", *task.last_lines)),
+            effect=describe_return(history[-1]),
+            evidence=_evidence_lines(view, failed),
         )
         remains = remains_of(view, stack.name)
         yield problem if remains is None else with_remains(problem, remains)
+
+
+def failed_revert_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a problem for each stack in which services have got a failed release again, because the old one didn't start."""
+    for stack in view.stacks.values():
+        history = view.stored_releases(stack.name)
+        rejected = rejected_release(history)
+        if rejected is None or not history[-1].not_started:
+            continue
+        attempt, current = history[-2:]
+        holdovers = _find_holdovers(view, history[: history.index(rejected) + 1])
+        names = ", ".join(holdover.service.name for holdover in holdovers)
+        yield ProblemView(
+            level=ACT,
+            kind="revert-failed",
+            subject=stack.name,
+            stack=stack.name,
+            source=stack.owner.source,
+            since=rfc3339(current.created_at),
+            what=f"the revert of release {rejected.number} of {stack.name} failed, because {_describe_failed_start(current)}",
+            why=attempt.cause.message if attempt.cause is not None else "its tasks have failed",
+            next=f"deploy a fix on top of release {rejected.number}: older code may be unable to use the data any more",
+            effect=f"on release {rejected.number}: {names}" if names else "",
+            evidence=_evidence_lines(view, attempt),
+        )
+
+
+def _evidence_lines(view: View, release: Release) -> tuple[str, ...]:
+    return tuple(
+        line for task in release_evidence(view, release) for line in (f"{task.task}: {task.message}", *task.last_lines)
+    )

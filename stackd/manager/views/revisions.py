@@ -10,6 +10,7 @@ from stackd.api.control.revisions import EvidenceView, PhaseView, RemainsView, R
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
+from stackd.engine.outcome.failed_reverts import reinstatement_times
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Revision
@@ -117,7 +118,15 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         evidence=tuple(evidence_view(view, one) for one in result.evidence),
         may_revert=revision.may_revert,
         remains=_remains(view, revision),
+        may_reinstate=_may_reinstate(view, revision),
     )
+
+
+def _may_reinstate(view: View, revision: Revision) -> bool:
+    if revision.state not in FAILURES or not revision.kind.is_rollback:
+        return False
+    current = (release for stack in revision.changed or () for release in view.stored_releases(stack)[-1:])
+    return any(reinstatement_times(view, release) for release in current if release.revision == revision.id)
 
 
 def _remains(view: View, revision: Revision) -> tuple[RemainsView, ...]:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from stackd.api.control.commits import CommitState
 from stackd.base.time import Instant
+from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import release_result
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.canary import CanaryPhase
@@ -62,13 +63,14 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
         return _result_from_revisions(view, stack, revision)
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
-        message = f"rolled back to {rollback.label[:8]} in {wanted.stack}{f': {cause.message}' if cause else ''}"
+        message = _describe_rollback(history, rollback) + (f": {cause.message}" if cause else "")
         return Finding(
             CommitState.ROLLED_BACK, message, release_evidence(view, wanted), release=wanted, ended_at=rollback.created_at
         )
     if as_it_runs and not wanted.replaced_at and state is not RevisionState.ROLLED_BACK:
         present = release_result(view, wanted)
-        state, cause = present.state, present.cause
+        if not Extents(view).defers(wanted, present.cause):
+            state, cause = present.state, present.cause
     if state is RevisionState.CONVERGED:
         return CONVERGED
     if state is RevisionState.SUPERSEDED:
@@ -81,6 +83,20 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     if wanted.has_worked:
         return found  # it has stopped working since, at a time that isn't stored
     return found._replace(ended_at=wanted.finished_at)
+
+
+def _describe_rollback(history: Sequence[Release], rollback: Release) -> str:
+    """Say where a rollback has led, after the releases that have corrected it."""
+    for later in history[history.index(rollback) + 1 :]:
+        if not later.not_started:
+            break
+        rollback = later
+    text = f"rolled back to {rollback.label[:8]} in {rollback.stack}"
+    if rollback.stayed:
+        text += f", except for {', '.join(rollback.stayed)}"
+    if rollback.state is RevisionState.FAILED:
+        text += " (which failed too)"
+    return text
 
 
 def _result_from_revisions(view: View, stack: str, revision: Revision) -> Finding:

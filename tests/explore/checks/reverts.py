@@ -35,12 +35,20 @@ class Reverts(Check):
         self._is_rolling_back = release is None
         self._loops = {past.build for past in self.run.commits.values() if self.witness.crashes(past.build) >= CRASH_LOOP}
 
+    def _needs_new_web(self):
+        """Return True if visitors would lose their site if web returned with the broken worker."""
+        is_tied = self.exempt(self.run.is_doing("new-password"), "only the failed services return")
+        return is_tied or self.exempt(self.run.is_doing("one-way"), "the working one keeps serving or starts again")
+
     async def settled(self):
         working = {stack: self.witness.working_builds(stack) for stack in self.shape.stacks}
         if self._steps == 1 and not (self.is_stopped() or self.awaits_data()):
             for stack in self._reverted:
-                has_returned = self._worked[stack].items() <= working[stack].items()
-                self.require(has_returned, "a revert doesn't restore what worked", self._worked[stack], working[stack])
+                expected = self._worked[stack]
+                if stack == STACK and self._needs_new_web():
+                    expected = expected | {"web": self.run.release.build}
+                has_returned = expected.items() <= working[stack].items()
+                self.require(has_returned, "a revert doesn't restore what worked", expected, working[stack])
             if self._is_rolling_back:
                 newest = [process for process in self.world.processes() if (process.stack, process.role) == (STACK, "web")][-1]
                 self.require(newest.build not in self._loops, "a rollback returns to a crash loop", newest)

@@ -74,7 +74,7 @@ def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_chang
     assert node.converged("shop_web")["shop_web"].spec_digest == good
     status = node.cli("status").out
     assert "failed and was rolled back: shop_web" in status
-    assert "now: shop is back on release 1" in status
+    node.eventually(lambda: "now: shop is back on release 1" in node.cli("status").out, "the revert has ended")
     release(4)
     node.eventually(lambda: node.status().sources[0].hold is None, "the source is followed again")
     assert node.converged("shop_web")["shop_web"].spec_digest != good

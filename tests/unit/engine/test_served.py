@@ -20,7 +20,8 @@ from stackd.engine.state.model import SpecRow
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.deploy.releases import _target_warnings, plan_stack_rollback
 from stackd.spec.digest import spec_digest
-from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+from stackd.spec.stack import UpdateConfig
+from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 pytestmark = pytest.mark.slow
 
@@ -168,3 +169,15 @@ def test_cluster_with_a_manager_of_version_1_2_returns_to_the_last_converged_rel
     fail(cluster)
     assert cluster.images() == ["v2"]
     assert not any(release.served for release in cluster.view.releases.values())
+
+
+@pytest.mark.parametrize(("level", "expected"), [(9, "v1"), (10, "v2")])
+def test_failed_revert_is_corrected_only_if_it_has_recorded_what_it_displaced(level, expected):
+    cluster = ToyCluster(level=level)
+    release(cluster, web="v1", worker="w1")
+    cluster.deploy(
+        ("web", a_spec("v2"), settings(1)), ("worker", a_spec(FLAPPING), settings(1, update=UpdateConfig())), reverts=True
+    )
+    cluster.broken.add("v1")
+    cluster.rounds(100)
+    assert defined(cluster) == {"web": expected, "worker": "w1"}

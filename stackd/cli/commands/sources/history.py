@@ -103,13 +103,20 @@ def _release_table(releases: Sequence[StackReleaseView], now: Instant, *, wide: 
             ago(one.deployed_at, now),
             _result(one),
             images(one),
-            truncate(f"(rollback to {one.restores}) {one.subject}" if one.restores else one.subject, _SUBJECT),
+            truncate(_release_subject(one), _SUBJECT),
             *((one.source, one.author, describe_principal(one.principal), _duration(one)) if wide else ()),
         )
         for one in releases
     ]
     headers = ("RELEASE", "REVISION", "DEPLOYED", "RESULT", "IMAGES", "SUBJECT")
     return table((*headers, "SOURCE", "AUTHOR", "DEPLOYED BY", "TOOK") if wide else headers, rows)
+
+
+def _release_subject(release: StackReleaseView) -> str:
+    if not release.restores:
+        return release.subject
+    exception = f", except for {', '.join(release.stayed)}" if release.stayed else ""
+    return f"(rollback to {release.restores}{exception}) {release.subject}"
 
 
 def _find_revision(revisions: Sequence[RevisionView], name: str) -> RevisionView:
@@ -183,6 +190,7 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
         "Took": _duration(revision),
         "Spent on": ", ".join(f"{one.name} {one.seconds:g} s" for one in revision.phases if one.seconds),
         "Message": revision.message,
+        "Now": "; ".join(remains.message for remains in revision.remains if remains.message),
         "Previously": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
         "Stacks": ", ".join(revision.stacks),
     }

@@ -20,6 +20,7 @@ from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.release_records import releases_with
 from stackd.engine.state.releases import Release
+from stackd.engine.state.reverts import settle_revert
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.stack_data import active_rollback, target_of, update_stack_data, uses_data
 from stackd.engine.state.view import View
@@ -44,6 +45,8 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
         release=given.release,
     )
     _store(draft, dirty, rollback)
+    for stack in given.stacks:
+        settle_revert(draft, stack)
     for one in given.volumes:
         draft.event("volume.rollback", one.saved.name, f"returning to snapshot {one.saved.snapshot}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

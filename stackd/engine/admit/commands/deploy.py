@@ -44,6 +44,7 @@ from stackd.engine.state.dirty import CONTENT, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.releases import RELEASES_LEVEL
+from stackd.engine.state.reverts import settle_revert
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
 
@@ -99,6 +100,8 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
 
 def restore_stacks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
     """Deploy earlier definitions, and keep their source from undoing that."""
+    if given.reinstates:
+        return _deploy(draft, dirty, given, freed=set())
     freed = hold_restored_stacks(draft, given)
     return _deploy(draft, dirty, given, freed)
 
@@ -107,6 +110,9 @@ def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) 
     """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
     check_previews(draft, given)
     check_environment(draft, given)
+    requested = freed if isinstance(given, DeployCommit) else given.stack_names
+    for name in requested:
+        settle_revert(draft, name)  # also if it is given the definition that it has
     outgoing = read_outgoing(draft, given)
     deployment = write_stacks(draft, dirty, given)
     if not deployment.touched and (present := existing_revision(draft, given)) is not None:

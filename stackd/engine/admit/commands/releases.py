@@ -114,7 +114,15 @@ def replaces_release(view: View, given: DeployRevision) -> bool:
 
 def _ends_revert(view: View, given: DeployRevision, history: Sequence[Release]) -> bool:
     """Return True for the first `apply` after a revert that `status` reports. Even the restored file ends that report."""
-    return isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history)
+    return (isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history)) or ends_reinstatement(given, history)
+
+
+def ends_reinstatement(given: DeployRevision, history: Sequence[Release]) -> bool:
+    """Return True if a stack whose revert has failed is deployed anew. All its services may have that definition already."""
+    if not history or not history[-1].not_started or given.is_rollback:
+        return False
+    stack = history[-1].stack
+    return not (given.leaves(stack) or (isinstance(given, DeployCommit) and stack in given.held))
 
 
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:

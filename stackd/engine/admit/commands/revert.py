@@ -1,8 +1,8 @@
 """Automatic revert of a failed revision (`--on-failure revert`): each service of the failed group returns to what worked
 just before, and its stack is held there (`holds`). If only its services ask for that, some may stay (`revert_plan`).
 
-The revert runs in the engine step after the failure was detected, and is checked again after a leader change. A revert that
-fails is not itself reverted.
+The revert runs in the engine step after the failure was detected, and is checked again after a leader change. If an old
+version doesn't start, `reinstatement` takes over.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from stackd.engine.admit.commands.revert_plan import UNRELATED, RevertPlan, limi
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.blame import blamed_services
+from stackd.engine.outcome.failed_reverts import find_displaced
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.dirty import REVERTING, Dirty
@@ -25,9 +26,17 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import release_histories, restorable_manifest, revert_targets, rollback_targets
+from stackd.engine.state.release_history import (
+    current_manifest,
+    current_release,
+    release_histories,
+    restorable_manifest,
+    revert_targets,
+    rollback_targets,
+)
 from stackd.engine.state.release_records import restored_release
-from stackd.engine.state.releases import Release
+from stackd.engine.state.releases import Release, Revert
+from stackd.engine.state.reverts import record_revert
 from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 
@@ -59,11 +68,23 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
 def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -> Refusal | None:
     savepoint = draft.savepoint()
     try:
-        restore_stacks(draft, dirty, _revert_deployment(draft, failed, choose))
+        command = _revert_deployment(draft, failed, choose)
+        reverts = dict(_describe_reverts(draft, command))
+        applied = restore_stacks(draft, dirty, command)
     except Refusal as refusal:
         draft.rollback(savepoint)
         return refusal
+    for stack, revert in reverts.items():
+        record_revert(draft, stack, applied.revision, revert)
     return None
+
+
+def _describe_reverts(view: View, command: RestoreStacks) -> Iterator[tuple[str, Revert]]:
+    for target in command.stacks:
+        release = current_release(view, target.name)
+        present = current_manifest(view, target.name)
+        if release is not None and present is not None:
+            yield target.name, Revert(rejected=release.number, displaced=tuple(find_displaced(view, present, target)))
 
 
 def _last_served(view: View, history: Sequence[Release]) -> ManifestDigest | None:

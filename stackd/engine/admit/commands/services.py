@@ -24,6 +24,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.local_builds import before_restart, before_rollback, with_local_build
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import is_preview, source_of
+from stackd.engine.state.reverts import settle_revert
 from stackd.engine.state.slot_volumes import own_anonymous_volumes, service_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
@@ -296,6 +297,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
         queued = _queue_change(draft, dirty, service, previous.spec, previous.settings, given.principal, fields)
         check_ports(draft, [queued])
         return Applied(changed=True, version=queued.version)
+    settle_revert(draft, service.stack, service.name)
     roll_back(draft, service, "manually requested rollback", keep_present=True)
     restored = service_of(draft, given.name)
     check_ports(draft, [restored])

@@ -150,6 +150,7 @@ class RestoreStacks(DeployRevision):
     - `is_partial`: it concerns single stacks, and their source stays at its commit.
     - `data_rollback`: the ID of the rollback with data that this is a part of.
     - `failed`: for an automatic revert, the stacks whose failure has caused it.
+    - `reinstates`: it corrects an automatic revert, whose holds stay as they are.
     """
 
     back_from: Annotated[str, since(2)] = ""
@@ -157,6 +158,7 @@ class RestoreStacks(DeployRevision):
     data_rollback: Annotated[str, since(7)] = ""
     failed: tuple[str, ...] = ()
     mixtures: tuple[Mixture, ...] = ()
+    reinstates: Annotated[bool, since(10)] = False
 
     def mixture_of(self, stack: str) -> Mixture | None:
         return next((mixture for mixture in self.mixtures if mixture.origin.name == stack), None)

@@ -53,6 +53,7 @@ function facts(ui, revision) {
   const stackLink = (name, i) => [i > 0 && ', ', state.stacks.has(name) ? h('a', { href: '#/stack/' + name }, name) : name];
   const rows = {
     Result: revision.message && withCode(shortenHashes(revision.message)),
+    Now: revision.remains?.map((remains) => remains.message).filter(Boolean).join('; ') || null,
     Commit: [h('code', {}, shortHash(revision.commit)), ' ', forgeLink(revision)],
     Author: authorOf(revision),
     Source: revision.source || 'applied by hand',

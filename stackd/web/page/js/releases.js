@@ -32,7 +32,11 @@ export function releasesSection(ui, stack, services) {
   );
 }
 
-const origin = (release) => (release.restores ? `back to release ${release.restores}` : authorOf(release));
+function origin(release) {
+  if (!release.restores) return authorOf(release);
+  const exception = release.stayed?.length ? `, except for ${release.stayed.join(', ')}` : '';
+  return `back to release ${release.restores}${exception}`;
+}
 
 const returnButton = (stack, { number, is_held: isRetry }) =>
   actionButton('release', { stack: stack.name, id: String(number) }, isRetry ? `Retry ${number}…` : `Roll back to ${number}…`);

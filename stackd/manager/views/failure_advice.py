@@ -1,0 +1,95 @@
+"""Names the settings that would have avoided the failure of a release, or its outage. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.engine.slots.slots import slots_of, spec_of
+from stackd.engine.slots.visitors import outline_of
+from stackd.engine.state.exclusive_data import exclusive_data, exclusive_volume_targets
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.releases import Release
+from stackd.engine.state.routes import routers_of
+from stackd.engine.state.task_state import SELF_TERMINATED, is_terminal
+from stackd.engine.state.view import View
+from stackd.manager.views.hints import PORT_RULE_SWITCH
+from stackd.manager.views.line_advice import advise_line
+from stackd.spec.mount_targets import holds_database
+from stackd.spec.stack import UpdateOrder
+from stackd.spec.stack.service import UnlessData
+from stackd.spec.tiers import is_known_store
+
+
+def advise_on_failure(view: View, failed: Release) -> Iterator[str]:
+    """Yield the advice for each service whose update in the release `failed` went wrong."""
+    manifest = view.manifests.get(failed.manifest)
+    if manifest is None:
+        return
+    for wanted in manifest.stack.services:
+        service = view.service_named(f"{failed.stack}_{wanted.name}")
+        rollout = view.rollouts.get(service.id) if service is not None else None
+        if service is None or rollout is None or rollout.started_at < failed.created_at:
+            continue
+        if rollout.lacked_ports:
+            yield PORT_RULE_SWITCH
+        if _starts_first_by_default(view, service, wanted) and _has_exited_beside_predecessor(view, service, failed):
+            yield (
+                f"the new task of {service.name} exited while the old one ran: if its program can't run twice, "
+                "set `order: stop-first` in its `deploy.update_config`"
+            )
+        has_worked_before = service.has_worked or (service.previous is not None and not service.previous.is_unproven)
+        if not has_worked_before:
+            continue
+        if advice := advise_line(view, service, wanted.settings):
+            yield advice
+        is_left_down = bool(rollout.cause) and not (rollout.failed_before_start or failed.replaced_at)
+        if is_left_down and wanted.settings.returns_with_release and (setting := sharing_setting(view, service)):
+            yield (
+                f"if two versions of {service.name} can use its files at once, like uploads and unlike a database, "
+                f"{setting} would have kept or brought back the previous version"
+            )
+
+
+def sharing_setting(view: View, service: Service) -> str:
+    """Return the `volumes.shared` that lets two versions use a service's mounts, or "" if that is useless or unsafe."""
+    settings = service.settings
+    spec = spec_of(view, service.spec)
+    if settings.on_failure is None or spec.fence:  # only `defaults: "1.3"` acts on the list by itself
+        return ""
+    targets = {*exclusive_data(view, service, spec), *exclusive_volume_targets(settings, spec)}
+    if not targets or any(holds_database(spec.container, target) for target in targets):
+        return ""
+    if is_known_store(outline_of(view, service)):
+        return ""
+    return f"`x-stackd.volumes.shared: [{', '.join(sorted(targets.union(settings.shared_mounts)))}]`"
+
+
+def _starts_first_by_default(view: View, service: Service, wanted: ServiceManifest) -> bool:
+    """Return True if the `defaults` line has chosen start-first.
+
+    For a routed service in Swarm's dialect, only the line's other keys are stored, so the file may have chosen it too.
+    """
+    settings = wanted.settings
+    if settings.update.order is not UpdateOrder.START_FIRST:
+        return False
+    if UnlessData.UPDATE_ORDER in (*settings.unless_data, *settings.unless_silent):
+        return True
+    has_line = settings.on_failure is not None or settings.pin_image
+    return has_line and not settings.unless_data and bool(routers_of(view, service))
+
+
+def _has_exited_beside_predecessor(view: View, service: Service, failed: Release) -> bool:
+    for slot in slots_of(view, service).values():
+        for new in slot.tasks:
+            if new.revision == failed.revision and any(_has_exited_beside(view, new, old) for old in slot.tasks):
+                return True
+    return False
+
+
+def _has_exited_beside(view: View, new: Task, old: Task) -> bool:
+    ended = view.status_of(new.id)
+    if new.spec_version <= old.spec_version or ended.state not in SELF_TERMINATED or ended.exit_code is None:
+        return False
+    other = view.status_of(old.id)
+    return 0 < other.running_at <= ended.at and (other.at > ended.at or not is_terminal(other.state))
