@@ -16,9 +16,13 @@ from stackd.api.views import ChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
 from stackd.spec.changes import as_json, declared_field
 from stackd.spec.entry_changes import ABSENT
+from stackd.spec.passwords import is_password_name
 from stackd.spec.placeholders import PLACEHOLDER
 from stackd.spec.redact import HIDDEN, HIDDEN_NEW
 from stackd.spec.stack import StackSpec
+
+OBJECT_KEYS = ("image", "depends_on", "secrets", "configs")
+"""Keys that name objects. Masking the password `postgres` there would hide the change, and reveal the password."""
 
 _OPTIONS = frozenset({"options", "driver_options"})
 """Spec fields whose values are always hidden, because drivers take passwords there."""
@@ -61,11 +65,16 @@ def has_unexplained_values(plan: PlanView) -> bool:
 
 def mask_variables(plan: PlanView, variables: Iterable[tuple[str, str]]) -> PlanView:
     """Replace the values of `variables` with their names, in a plan whose changes are formatted for display."""
-    mask = Mask.of_variables(variables)
+    named = set(variables)
+    weak_passwords = {(name, value) for name, value in named if is_password_name(name) and is_ordinary_word(value)}
+    text_mask = Mask.of_variables(named)
+    object_mask = Mask.of_variables(named - weak_passwords)
 
     def change_of(change: ChangeView) -> ChangeView:
-        if change.field.partition(".")[0] == "environment":
+        section = change.field.partition(".")[0]
+        if section == "environment":
             return change  # has only names
+        mask = object_mask if section in OBJECT_KEYS else text_mask
         before, after = mask(change.before), mask(change.after)
         may_be_earlier_value = after != change.after and before == change.before and not before.startswith("(")
         return replace(change, field=mask(change.field), before=HIDDEN if may_be_earlier_value else before, after=after)
@@ -75,7 +84,7 @@ def mask_variables(plan: PlanView, variables: Iterable[tuple[str, str]]) -> Plan
         return replace(service, changes=tuple(map(change_of, service.changes)), entries=entries)
 
     services = tuple(map(service_of, plan.services))
-    masked: PlanView = _mask_messages(replace(plan, services=services), mask)
+    masked: PlanView = _mask_messages(replace(plan, services=services), text_mask)
     return masked
 
 

@@ -180,3 +180,31 @@ def test_values_that_are_written_in_the_repository_stay_visible() -> None:
         ]
 
     play(story)
+
+
+def test_weak_password_is_neither_shown_nor_revealed_by_its_gaps() -> None:
+    def release(number: int) -> dict[str, str]:
+        environment = {
+            "DB_PASSWORD": "${PW}",
+            "DB_HOST": f"postgres{number}",
+            "URL": f"postgres://postgres:${{PW}}@db{number}/postgres",
+            "DSN": f"host=postgres{number} password=${{PW}}",
+        }
+        return {"shop.yaml": json.dumps({"services": {"web": {"image": f"postgres:{number}", "environment": environment}}})}
+
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        source.variables = {"PW": "postgres"}
+        await source.push(release(1))
+        source.commit(release(2))
+        plan = await source.planner.plan(PlanSourceRequest(source="main", hide_passwords=True), values=True)
+        assert {entry.field: entry.before for entry in plan.services[0].entries} == {
+            "image": "postgres:1",
+            "environment.DB_HOST": "postgres1",
+            "environment.URL": "postgres://postgres:(hidden)@db1/postgres",
+            "environment.DSN": "(hidden)",
+        }
+        assert "password=" not in plan_text(plan)
+        assert "postgres:1 -> postgres:2" in plan_markdown(await source.plan(values=False))
+
+    play(story)
