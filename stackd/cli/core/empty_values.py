@@ -46,11 +46,14 @@ _OPTIONAL_IN_COMMAND = {
     "run": {"--user"},
     "service create": {"--user"},
     "service update": {"--user"},
+    "source add": {"--ref", "--path"},
     "source update": {"--ref", "--path"},
+    "cluster init": {"--ref", "--path"},
+    "up": {"--ref", "--path"},
     "cluster update": {"--name", "--dashboard", "--default-rule", "--backup-to", "--backup-schedule", "--header-limit"}
     | {"--acme-email", "--acme-directory", "--acme-eab-kid", "--acme-dns", "--acme-dns-secret", "--acme-hook"},
 }
-"""The options whose empty value clears or keeps a setting, by command."""
+"""The options whose empty value clears or keeps a setting, or is its default, by command."""
 
 _DESTINATION_OPTIONS = frozenset({"--host", "--context", "--data-dir"})
 
