@@ -118,7 +118,7 @@ def test_one_off_command_inherits_the_services_settings_and_passes_binary_data_u
     assert any(event.kind == "job.started" and "one-off run of sh" in event.message for event in shop.events())
 
 
-def test_one_off_command_gets_a_terminal_with_the_clients_window_size_and_keystrokes(shop: RunningNode) -> None:
+def test_one_off_command_gets_a_terminal_with_the_clients_window_size_and_keystrokes_but_no_log(shop: RunningNode) -> None:
     ours, theirs = os.openpty()
     termios.tcsetwinsize(theirs, (31, 99))
     script = "trap 'exit 5' INT; printf 'name? '; read name; until stty size | grep '31 99'; do sleep 0.1; done; "
@@ -128,11 +128,17 @@ def test_one_off_command_gets_a_terminal_with_the_clients_window_size_and_keystr
             read_until(ours, b"name? ")
             os.write(ours, b"ann\r")
             read_until(ours, b"hello ann\r\n")
+            if shop.engine is not None:
+                container = shop.engine.docker("ps", "-qf", f"name={newest_one_off(shop)[0]}").strip()
+                assert shop.engine.docker("inspect", "-f", "{{.HostConfig.LogConfig.Type}}", container).strip() == "none"
             os.write(ours, b"\x03")
             assert process.wait(WAIT_SECONDS) == 5
     finally:
         os.close(ours)
         os.close(theirs)
+    assert "hello ann" not in shop.cli("logs", "shop").out
+    search = subprocess.run(["grep", "-rl", "hello ann", shop.data], capture_output=True, check=False)
+    assert search.stdout == b""
 
 
 def test_one_off_command_is_stopped_when_its_client_is_killed(shop: RunningNode) -> None:

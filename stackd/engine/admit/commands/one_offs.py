@@ -131,7 +131,6 @@ def _one_off_spec(view: View, origin: Service, given: StartOneOff) -> TaskSpec:
     addresses, health check, restarts, and reserved CPU and memory.
     """
     spec = existing_spec(view, origin.spec)
-    is_piped = given.interactive and not given.terminal  # its output is data, such as a database dump
     runs_image = chosen_executor(origin, spec) == CONTAINER  # a command must not turn it into a process of the host
     return replace(
         spec,
@@ -139,7 +138,7 @@ def _one_off_spec(view: View, origin: Service, given: StartOneOff) -> TaskSpec:
         reservations=Resources(generic=spec.reservations.generic),
         restart=RestartPolicy(condition=RestartCondition.NONE),
         placement=Placement(constraints=(*spec.placement.constraints, *_node_constraint(view, origin, spec))),
-        log=LogDriver(name="none") if is_piped else spec.log,
+        log=LogDriver(name="none") if given.interactive else spec.log,  # viewers must not read a console or a dump
         lifecycle=Lifecycle.SWARM,
         ports=(),
         networks=tuple(replace(network, aliases=(), addresses=()) for network in spec.networks),
