@@ -126,7 +126,7 @@ class Rehearsal(Record):
         return f"rehearsal-{self.id}"
 
     def private_name(self, name: str) -> str:
-        """Return the name that a volume, network, config or secret has in the copy."""
+        """Return the name that a volume or network has in the copy."""
         return f"{self.copy}_{name}"
 
     def owns(self, name: str) -> bool:

@@ -31,6 +31,7 @@ from stackd.engine.state.routes import (
 from stackd.engine.state.view import View
 from stackd.manager.ingress.listeners import default_port, newest_image_port
 from stackd.manager.ingress.resolved_route import AuthTarget, ResolvedRoute, RouteIndex
+from stackd.spec.names import file_object_name
 from stackd.spec.routing import values
 from stackd.spec.routing.redirects import redirects_for
 from stackd.spec.routing.router import Middleware, Router, Unsupported, middleware_key
@@ -287,7 +288,7 @@ class RouteResolver:
 
     def _secret(self, service: Service, name: str) -> Secret:
         view = self._view
-        for secret in (view.secrets.get(name), view.secrets.get(f"{service.stack}_{name}")):
+        for secret in (view.secrets.get(name), view.secrets.get(file_object_name(service.stack, name))):
             if secret is not None and not is_foreign_secret(view, source_of(view, service.stack), secret):
                 return secret
         hint = f"create the secret with `stackd secret create {name} FILE`, with a NAME:PASSWORD line for each user"

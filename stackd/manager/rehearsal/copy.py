@@ -21,6 +21,7 @@ from stackd.engine.state.values import Owner
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.digest import spec_digest
 from stackd.spec.mounts import LOCAL_DRIVER
+from stackd.spec.names import file_object_name
 from stackd.spec.rehearsal import SEALED_LABEL, RehearsalSettings
 from stackd.spec.stack import (
     CONTAINER,
@@ -120,8 +121,8 @@ def _isolated(rehearsal: Rehearsal, service: ServiceSpec, network: str, node_id:
             replace(one, source=private(one.source), labels=()) if one.type is MountType.VOLUME and one.source else one
             for one in spec.container.mounts
         ),
-        configs=tuple(replace(one, source=private(one.source)) for one in spec.container.configs),
-        secrets=tuple(replace(one, source=private(one.source)) for one in spec.container.secrets),
+        configs=_private_files(rehearsal, spec.container.configs),
+        secrets=_private_files(rehearsal, spec.container.secrets),
         labels=(),  # other programs on the node route, scrape or back up by label
         dns_servers=(),
     )
@@ -138,6 +139,10 @@ def _isolated(rehearsal: Rehearsal, service: ServiceSpec, network: str, node_id:
         executor=executor_of(spec),
         network_of=spec.network_of,
     )
+
+
+def _private_files(rehearsal: Rehearsal, refs: Iterable[FileRef]) -> tuple[FileRef, ...]:
+    return tuple(replace(ref, source=file_object_name(rehearsal.copy, ref.source)) for ref in refs)
 
 
 def _settings(service: ServiceSpec) -> ServiceSettings:

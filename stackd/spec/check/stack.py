@@ -16,7 +16,7 @@ from stackd.spec.check.template import check_template
 from stackd.spec.check.text_numbers import check_text_numbers
 from stackd.spec.check.volumes import check_volumes
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
-from stackd.spec.names import Named, name_of, scoped
+from stackd.spec.names import Named, file_object_name, network_name, scoped
 from stackd.spec.path_problems import PathProblems
 
 
@@ -78,9 +78,10 @@ def _shorter_name_hint(stack: str, services: Iterable[str], suffix: str) -> str:
 
 def _check_names(stack: str, section: str, items: Mapping[str, Named], problems: PathProblems) -> None:
     """Report two objects of the same kind that would have the same name in the cluster."""
+    name_in_cluster = network_name if section == "networks" else file_object_name
     first: dict[str, str] = {}
     for key, item in items.items():
-        other = first.setdefault(name_of(stack, key, item), key)
+        other = first.setdefault(name_in_cluster(stack, key, item), key)
         if other != key:
             message = f"{section}.{key} and {section}.{other} have the same name in the cluster"
             problems.key_error(

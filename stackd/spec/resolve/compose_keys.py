@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stackd.spec.compose_keys import MAC_ADDRESS, NAMESPACE_KEYS, SERVICE_PREFIX
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
-from stackd.spec.names import name_of
+from stackd.spec.names import network_name
 from stackd.spec.nodes import shortened
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.ports import LARGEST_PORT
@@ -140,7 +140,7 @@ def _fixed_addresses(service: ServiceDocument, document: StackDocument, stack: s
             else:
                 address = str(ipaddress.ip_address(text))
                 yield ComposeKey(
-                    name=name, value=address, effect=KeyEffect.REACH, network=name_of(stack, key, network), path=path
+                    name=name, value=address, effect=KeyEffect.REACH, network=network_name(stack, key, network), path=path
                 )
 
 
@@ -175,7 +175,7 @@ def _mac_addresses(
         path = f"{service.path}.networks.{key}.mac_address" if own else f"{service.path}.mac_address"
         address, network = text.lower().replace("-", ":"), document.networks.get(key)
         if not (reason := _mac_obstacle(address, service)):
-            name = "bridge" if service.network_mode else name_of(stack, key, network)
+            name = "bridge" if service.network_mode else network_name(stack, key, network)
             yield ComposeKey(name="mac_address", value=address, effect=KeyEffect.REACH, network=name, path=path)
         elif network is not None and network.driver in ("macvlan", "ipvlan"):
             yield _unsupported("mac_address", text, reason, path)

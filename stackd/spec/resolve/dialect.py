@@ -12,7 +12,7 @@ from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
 from stackd.spec.document import DeployDocument, ServiceDocument, StackDocument
 from stackd.spec.lifecycle import with_lifecycle
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, LoadContext
-from stackd.spec.names import name_of
+from stackd.spec.names import network_name
 from stackd.spec.nodes import Scalar
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.references import networks_of
@@ -80,7 +80,7 @@ def _rules(common: LifecycleRules, stack: str, document: StackDocument, service:
         created=tuple(target for target, one in binds.items() if isinstance(one.node, Scalar)),
         relabels=tuple((target, one.value.relabel) for target, one in binds.items() if one.value.relabel),
         aliases=tuple(
-            (name_of(stack, key, document.networks.get(key)), alias)
+            (network_name(stack, key, document.networks.get(key)), alias)
             for key, attachment in networks_of(service).items()
             for alias in (*own, *(attachment.inherited if attachment else ()))
         ),

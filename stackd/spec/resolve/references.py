@@ -27,7 +27,7 @@ from stackd.spec.document import (
 )
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.host_paths import host_path, is_relative
-from stackd.spec.names import PREDEFINED_NETWORKS, name_of
+from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.nodes import nearest
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.git_mounts import GitMounts
@@ -101,7 +101,7 @@ class ReferenceResolver:
             self._problems.key_error("spec.reference.undefined", f'{path}: undefined network "{key}"', path, hint)
             return None
         said = said or AttachmentDocument()
-        name = name_of(self._stack, key, network)
+        name = network_name(self._stack, key, network)
         own = set(said.aliases) - set(said.inherited)
         aliases = own if name in PREDEFINED_NETWORKS else {*own, service.name}
         return NetworkAttachment(network=name, aliases=tuple(sorted(aliases)), driver_options=pairs(said.driver_opts))
@@ -174,7 +174,7 @@ class ReferenceResolver:
         routes. A name that the stack file doesn't declare refers to an existing secret in the cluster.
         """
         known = self._document.secrets
-        names = {one.users: name_of(self._stack, one.users, known[one.users]) for one in routes if one.users in known}
+        names = {one.users: file_object_name(self._stack, one.users, known[one.users]) for one in routes if one.users in known}
         self.used.update(("secret", key) for key in names)
         return tuple(msgspec.structs.replace(one, users=names.get(one.users, one.users)) for one in routes)
 
@@ -191,7 +191,7 @@ class ReferenceResolver:
         """
         found = [
             FileRef(
-                source=name_of(self._stack, reference.source, known[reference.source]),
+                source=file_object_name(self._stack, reference.source, known[reference.source]),
                 target=self._file_target(item, folder),
                 uid=reference.uid or "0",
                 gid=reference.gid or "0",
@@ -228,7 +228,7 @@ class ReferenceResolver:
             message = f'{path}: undefined config "{said.config}"'
             hint = _undefined_hint("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
-        return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
+        return CredentialSpec(config=file_object_name(self._stack, said.config, self._document.configs.get(said.config)))
 
 
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:

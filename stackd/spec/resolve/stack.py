@@ -26,7 +26,7 @@ from stackd.spec.docker_socket import mounts_usual_socket
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
 from stackd.spec.implied_jobs import mode_of_single_run
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
-from stackd.spec.names import PREDEFINED_NETWORKS, name_of
+from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.built_images import with_prebuilt_images
@@ -181,7 +181,7 @@ class _Resolver:
         for key, item in self._needed("configs"):
             data = self.contents.of("configs", key, item)
             found[key] = ConfigSpec(
-                name=name_of(self._stack, key, item),
+                name=file_object_name(self._stack, key, item),
                 digest=blob_digest(data),
                 data=data,
                 labels=pairs(item.labels),
@@ -192,7 +192,7 @@ class _Resolver:
     def _secrets(self) -> list[SecretSpec]:
         return [
             SecretSpec(
-                name=name_of(self._stack, key, item),
+                name=file_object_name(self._stack, key, item),
                 data=self.contents.of("secrets", key, item),
                 labels=pairs(item.labels),
                 template=item.template_driver,
@@ -217,7 +217,7 @@ class _Resolver:
         used = [key for kind, key in self._references.used if kind == "network"]
         written = {key: self._document.networks.get(key, NetworkDocument()) for key in used}
         defined = {key: item for key, item in written.items() if key in self._document.networks or key == DEFAULT_NETWORK}
-        own = [_network(name_of(self._stack, key, item), item) for key, item in defined.items() if not item.external]
+        own = [_network(network_name(self._stack, key, item), item) for key, item in defined.items() if not item.external]
         return tuple(sorted(own, key=lambda network: network.name))
 
     def _externals(self) -> Iterable[External]:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted_variables import EncryptedVariable, EncryptedVariables
-from stackd.spec.names import scoped
+from stackd.spec.names import file_object_name
 from stackd.spec.stack import SECRETS_FOLDER, ContainerSpec, FileRef, SecretSpec, StackSpec
 
 _NAME_LENGTH = 40
@@ -23,7 +23,7 @@ def with_variable_secrets(stack: StackSpec, encrypted: EncryptedVariables) -> St
         refs = list(container.secrets)
         for variable in _variables_of(container, encrypted):
             key = _secret_key(variable)
-            name = scoped(stack.name, key)
+            name = file_object_name(stack.name, key)
             secrets[name] = SecretSpec(name=name, data=variable.placeholder.encode())
             refs.append(FileRef(source=name, target=f"{SECRETS_FOLDER}/{key}", variable=variable.placeholder))
         services.append(replace(service, task=replace(service.task, container=replace(container, secrets=tuple(refs)))))

@@ -29,10 +29,15 @@ from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
+from stackd.spec.names import MAX_FILE_OBJECT_NAME, MAX_NETWORK_NAME
 from stackd.spec.stack import ExternalKind, NetworkSpec
 
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?")
-_NAME_LENGTH = {ExternalKind.NETWORK: 63, ExternalKind.CONFIG: 64, ExternalKind.SECRET: 64}
+_NAME_LENGTH = {
+    ExternalKind.NETWORK: MAX_NETWORK_NAME,
+    ExternalKind.CONFIG: MAX_FILE_OBJECT_NAME,
+    ExternalKind.SECRET: MAX_FILE_OBJECT_NAME,
+}
 
 
 def check_name(view: View, kind: ExternalKind, name: str) -> None:

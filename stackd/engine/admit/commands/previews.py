@@ -28,6 +28,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.spec.mounts import LOCAL_DRIVER
+from stackd.spec.names import is_named_after
 from stackd.spec.stack import MountType
 
 MAX_PREVIEW_TIME = Duration(90 * DAY)
@@ -141,7 +142,7 @@ def _violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[V
             yield violation
     yield from _address_violations(view, stack)
     for kind, objects in (("network", stack.networks), ("config", stack.configs), ("secret", stack.secrets)):
-        for name in (one.name for one in objects if not one.name.startswith(f"{stack.name}_")):
+        for name in (one.name for one in objects if not is_named_after(stack.name, one.name)):
             message = f'the preview {stack.name} would own the {kind} "{name}", whose name is the same in every stack copy'
             hint = "remove the `name:` key in the preview's overlay file, or mark the object `external`"
             yield Violation(code=_SHARED, message=message, hint=hint, stack=stack.name, key=f"{kind}s")

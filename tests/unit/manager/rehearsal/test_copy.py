@@ -92,3 +92,11 @@ def test_a_stack_file_with_impossible_settings_is_refused(section):
 
 def test_a_stack_without_backups_cannot_schedule_drills():
     assert "no service has backups" in problem_of(service_file("", "x-stackd: {rehearse: {schedule: '@daily'}}")).message
+
+
+def test_configs_with_the_longest_names_get_distinct_names_that_fit_in_the_copy():
+    configs = ", ".join(f"{key}: {{name: {key:x>64}, content: text}}" for key in "ab")
+    services = list(load(service_file("configs: [a, b]", f"configs: {{{configs}}}")).spec.services)
+    rehearsal = Rehearsal(id="x", stack="shop", settings=RehearsalSettings(), principal=SYSTEM, started_at=0)
+    (copy,) = build_copy(rehearsal, services, {"web": "node1"}, is_encrypted=False).manifests
+    assert [(len(config.name), rehearsal.owns(config.name)) for config in copy.configs] == [(64, True)] * 2
