@@ -15,7 +15,7 @@ import click
 from stackd.cli.core.groups import find_command, options_of
 from stackd.cli.core.options import DURATION, RejectedOption
 from stackd.cli.guesses.command_line import CommandLine, is_valid, split
-from stackd.cli.guesses.vocabulary import COMMANDS, KINDS, OPTIONS, VERBS
+from stackd.cli.guesses.vocabulary import COMMANDS, KINDS, OPTIONS, VARIABLE_NOUNS, VARIABLE_VERBS, VERBS
 
 _MIN_HASH = 4
 _WORKLOADS = ("", "service", "task", "stack", "all", "env", "image", "revision")
@@ -59,6 +59,8 @@ def suggest(root: click.Group, arguments: Sequence[str]) -> list[Suggestion]:
 
 def _intent_of(line: CommandLine) -> _Intent:
     """Read "VERB KIND NAME", "VERB KIND/NAME", "KIND VERB NAME" or a KIND alone."""
+    if _changes_variable(line.words):
+        return _Intent("edit", "variable", [])  # without the words, which may hold a password
     verb, *names = line.words
     kind = ""
     if verb == "rollout" and names:
@@ -101,6 +103,16 @@ def _intent_of(line: CommandLine) -> _Intent:
     if (verb, kind, names) == ("create", "", []):
         verb = "apply"
     return _Intent(VERBS.get(verb, verb), kind, names)
+
+
+def _changes_variable(words: Sequence[str]) -> bool:
+    """Return True for `env set` or `config:set`, and for `set env NAME=VALUE`, which names no service."""
+    first, second, third, *_ = (*words[0].split(":"), *words[1:], "", "")
+    if first == "config":
+        return second in ("set", "unset")  # its other verbs are about config files
+    if first in VARIABLE_NOUNS:
+        return second in VARIABLE_VERBS
+    return first in VARIABLE_VERBS and second in VARIABLE_NOUNS and "=" in third
 
 
 def _candidates(root: click.Group, line: CommandLine, intent: _Intent) -> Iterator[tuple[str, list[str]]]:

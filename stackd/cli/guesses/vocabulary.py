@@ -56,6 +56,10 @@ VERBS = _synonyms(
     }
 )
 
+VARIABLE_NOUNS = frozenset({"env", "envs", "var", "vars", "variable", "variables", "config"})
+VARIABLE_VERBS = frozenset({"set", "unset", "edit", "add", "rm", "remove", "push"})
+"""The words with which hosting platforms change a variable, as in `env set` and `config:set`."""
+
 COMMANDS = {
     "ls": "stack ls",
     "ls all": "status {names}",
@@ -125,8 +129,9 @@ COMMANDS = {
     "scale service": "service scale {scaling}",
     "update": "service update {name}",
     "set image": "service update {name} --image {value}",
-    "set env": "service update {name} {--env-add}",
-    "env": "exec {name} env",
+    "set env": "service update {name} {--env-add} | secret edit .env.enc",
+    "edit variable": "secret edit .env.enc",
+    "env": "exec {name} env | secret edit .env.enc",
     "expose": "service update {name} --publish-add {port}:{port}",
     "rollback": "service rollback {name} | history {name}",
     "rollback stack": "rollback {names}",
@@ -158,7 +163,7 @@ COMMANDS = {
     "create service": "service create --name {name} {image}",
     "create source": "source add {label} --git {url}",
     "create secret": "secret create {name} {content}",
-    "set secret": "secret create {name} {content} | secret update {name} {content}",
+    "set secret": "secret create {name} {content} | secret update {name} {content} | secret edit .env.enc",
     "create config": "config create {name} {content}",
     "create backup": "volume backup {name}",
     "restore backup": "volume restore {name}",
