@@ -1,5 +1,5 @@
-"""What `stackd secret encrypt` and `edit` say about a file: the values that it would lose, and those that are exposed or would
-miss the commit. No message includes a value.
+"""Notices of `stackd secret encrypt` and `edit`: the values that a file would lose, and those that are exposed or would miss
+the commit. No message includes a value.
 """
 
 from __future__ import annotations
