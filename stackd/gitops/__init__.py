@@ -1,3 +1,1 @@
-"""GitOps: reads stack files from a git repository or directory (a "source"), decides which stacks to deploy and prune, and
-submits them to the cluster.
-"""
+"""Reads the stacks and settings in a git repository or a directory. `manager.sources` decides what to deploy of them."""

@@ -18,7 +18,6 @@ from pathlib import Path
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.ancestry import CommitGraph, descends_from
 from stackd.gitops.build_contexts import changed_code
 from stackd.gitops.cluster_file import with_cluster_file
@@ -185,12 +184,8 @@ class GitSource:
         return snapshot
 
     def _with_commit(self, snapshot: SourceSnapshot, commit: Commit) -> SourceSnapshot:
-        async def skipped_commits(known: str) -> tuple[SkippedCommit, ...]:
-            others = await self._git.commits_between(self._wanted, known, commit.id)
-            return tuple(
-                SkippedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id)
-                for one in reversed(others)
-            )
+        async def commits_since(known: str) -> Sequence[Commit]:
+            return tuple(reversed(await self._git.commits_between(self._wanted, known, commit.id)))
 
         graph: dict[str, list[str]] = {}
 
@@ -202,7 +197,7 @@ class GitSource:
             return descends_from(graph, commit.id, other)
 
         return replace(
-            snapshot, author=commit.author, subject=commit.subject, descends_from=has_ancestor, skipped_commits=skipped_commits
+            snapshot, author=commit.author, subject=commit.subject, descends_from=has_ancestor, commits_since=commits_since
         )
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:

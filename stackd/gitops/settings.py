@@ -15,7 +15,6 @@ from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.engine.state.values import NotificationSettings, Recipients
 from stackd.gitops.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.defaults import SOURCE_DEFAULTS
@@ -125,27 +124,6 @@ class SourceSettings:
         rules = self.environments.get(environment.name, DeployRules())
         own = {one.name: value for one in fields(rules) if (value := getattr(rules, one.name)) is not None}
         return replace(self, environment=environment, top=replace(self.top, **own))
-
-    def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
-        """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
-        its commit status settings. `stacks` maps stack names to files.
-        """
-        if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
-            return NotificationSettings(
-                forge=self.forge, token=self.token, api=self.forge_api, pull_requests=self.pull_requests
-            )
-        default = self.top.notify or ()
-        own = ((name, self.rules_for(name, file).notify) for name, file in sorted(stacks.items()))
-        recipients = [
-            Recipients(stack=name, secrets=notify) for name, notify in (("", default), *own) if name == "" or notify != default
-        ]
-        return NotificationSettings(
-            recipients=tuple(recipients) if any(one.secrets for one in recipients) else (),
-            forge=self.forge,
-            token=self.token,
-            api=self.forge_api,
-            pull_requests=self.pull_requests,
-        )
 
     def rules_for(self, stack: str, file: str) -> StackRules:
         """Return the effective deploy rules for a stack. A stack's own setting overrides its directory's, which overrides the

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
-from stackd.engine.state.builds import Build
-from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
 from stackd.spec.cluster_file.read import ClusterFile
@@ -24,7 +22,7 @@ from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 
 if TYPE_CHECKING:
-    from stackd.gitops.git import BlobReader, TreeEntry
+    from stackd.gitops.git import BlobReader, Commit, TreeEntry
 
 OpenCommit = Callable[[], "AbstractContextManager[tuple[Mapping[str, TreeEntry], BlobReader]]"]
 """Provides all files of a commit, and a reader of their contents."""
@@ -62,7 +60,7 @@ class SourceSnapshot:
     - `problems`: errors. If there are any, `stacks` is incomplete and must not be deployed. `warnings` do not block a deploy.
     - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
     - `settings`: the deploy settings from its `.stackd.yaml`.
-    - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
+    - `commits_since`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
     - `descends_from`: tells whether a given commit is among this one's recent ancestors. None for a directory.
     - `has_files_of`: tells whether a given recent commit has exactly the same files. None for a directory.
     - `code_changed_since`: returns what its services' `build` contexts have changed since a given commit, if that is still
@@ -71,19 +69,15 @@ class SourceSnapshot:
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `refused`: those of them that have loaded, but that the cluster refuses.
-    - `only`: if set, all other stacks stay as they are. With `is_hotfix`, these pass no gate.
-    - `keeps_drift`, `takes_volumes`: as in `DeployCommit`.
-    - `gate_state`: changes when stacks of the same commit may have stopped waiting.
+    - `only`: if set, all other stacks stay as they are.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
     - `cluster_file`: set if the source manages the cluster.
-    - `accepts_losses`: a user has approved what the cluster file or a constraint takes away.
     - `fetch_ns`: the time that fetching and reading the commit took.
     - `stacks_of`: reads a commit for other environments.
     - `stacks_at`: returns the same for an earlier commit, or None if that is no longer stored.
     - `names_at`: returns the names of the stacks that a commit has for another directory and environment. Blocks.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
-    - `builds`: the builds that the stacks need, once `stacks` has their images. `unbuilt` then has those stacks as read.
     """
 
     label: str
@@ -94,7 +88,7 @@ class SourceSnapshot:
     author: str = ""
     subject: str = ""
     settings: SourceSettings = NO_SETTINGS
-    skipped_commits: Callable[[str], Awaitable[tuple[SkippedCommit, ...]]] | None = None
+    commits_since: Callable[[str], Awaitable[Sequence[Commit]]] | None = None
     skipped: Mapping[str, str] = field(default_factory=dict)
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
@@ -104,21 +98,12 @@ class SourceSnapshot:
     names_at: Callable[[str, NamedEnvironment], Set[str]] | None = field(default=None, compare=False)
     without_grace: Callable[[], SourceSnapshot] | None = None
     cluster_file: ClusterFile | None = None
-    accepts_losses: bool = False
     only: frozenset[str] | None = None
-    is_hotfix: bool = False
-    is_before_builds: bool = False
-    """The hotfix is read as it was before its own builds, when its plan was reviewed."""
-    takes_volumes: bool = False
-    keeps_drift: bool = False
-    gate_state: object = None
     descends_from: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     has_files_of: Callable[[str], Awaitable[bool]] | None = field(default=None, compare=False)
     refused: tuple[LoadedStack, ...] = ()
     fetch_ns: Duration = field(default=Duration(0), compare=False)
     code_changed_since: Callable[[str], Awaitable[Sequence[ChangedCode]]] | None = field(default=None, compare=False)
-    builds: tuple[Build, ...] = ()
-    unbuilt: Mapping[str, LoadedStack] = field(default_factory=dict, compare=False)
     open_commit: OpenCommit | None = field(default=None, compare=False)
 
     @cached_property
@@ -137,7 +122,6 @@ class SourceSnapshot:
             stacks=tuple(one for one in self.stacks if one.spec.name in names),
             problems=(*self.problems, *(one.problem for one in self.broken if one.name in names)),
             broken=(),
-            keeps_drift=True,
             settings=replace(self.settings, skips_errors=False),
         )
 
@@ -157,6 +141,26 @@ class Preview:
 
     snapshot: SourceSnapshot
     base: str = ""
+    is_before_builds: bool = False
+    """A hotfix is planned as it was before its own builds, when its plan was reviewed."""
+
+
+class SnapshotProvider(Protocol):
+    """Reads the current stack files of a GitOps source, which is a git repository or a directory."""
+
+    async def snapshot(self) -> SourceSnapshot:
+        """Return the stacks that the git repository or directory now defines. Raises StackdError if it is unreachable or
+        unreadable.
+        """
+        ...
+
+    async def changed(self) -> None:
+        """Wait until the git repository or directory should be polled again. Spurious wake-ups are allowed, but a change must
+        not be missed for long.
+        """
+        ...
+
+    async def close(self) -> None: ...
 
 
 class Packer(Protocol):

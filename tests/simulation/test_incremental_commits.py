@@ -30,9 +30,10 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.gitops.reader import StackReader
-from stackd.gitops.runner import SourceRunner
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import POLL, SyncOptions
+from stackd.manager.sources.runner import SourceRunner
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.commits import FaultyNode
@@ -115,7 +116,7 @@ class History:
     async def sync(self) -> bool:
         self.repository.files = {f"{name}/stack.yaml": json.dumps(one) for name, one in self.stacks.items()} | self.others
         try:
-            await self.repository.runner.sync_now(force=self.random.random() < 0.3)
+            await self.repository.runner.sync_now(SyncOptions(force=self.random.random() < 0.3))
         except StackdError as error:
             self.seen.append((error.code, error.message))
             return False
@@ -193,7 +194,7 @@ def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
     patch.setattr("stackd.gitops.git_tree.GitTree.edits_since", lambda *_: None)
     patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
-    patch.setattr("stackd.manager.sources.deployer.changes_volumes", lambda *_: True)
+    patch.setattr("stackd.manager.sources.decide.changes_volumes", lambda *_: True)
     patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)
     patch.setattr("stackd.manager.sources.approvals.changed_stacks", _changed_stacks_among_all)
     patch.setattr("stackd.engine.outcome.revision_results._has_all_outcomes", lambda _: False)
@@ -243,7 +244,7 @@ def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str
         for version in range(4):
             repository.files = repository.files | {"s0/stack.yaml": text(version).replace("HOST", "s0"), "token": "1"}
             with cProfile.Profile() if version == 3 else nullcontext() as profile:
-                await repository.runner.sync_now(force=False)
+                await repository.runner.sync_now(POLL)
                 await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
                 assert (await manager.calls.call(STATUS, Empty(), ANN)).converged
         return _named_calls(profile)

@@ -15,14 +15,14 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.content.archive import ROOT
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.sources import origin_on, with_allowlist
+from stackd.daemon.roles.sources import origin_on
 from stackd.engine.state.model import Source
 from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.git_source import GitSource
-from stackd.gitops.runner import SnapshotProvider
-from stackd.gitops.snapshot import Preview
+from stackd.gitops.snapshot import Preview, SnapshotProvider
 from stackd.manager.core.writer import Writer
 from stackd.manager.images.content_replicator import ContentReplicator
+from stackd.manager.sources.controller import with_allowlist
 from stackd.security.keys import RootKey
 
 PREVIEW_MIRROR = "preview"

@@ -1,52 +1,41 @@
-"""Polling of git and directory sources on the leader, including the source given to `stackd up`."""
+"""Opens git and directory sources on this host for the leader's sync loops, and adds the source given to `stackd up`."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import shutil
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Set
 from pathlib import Path
 
-import msgspec
-
-from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.base.time import SECOND, Clock, Instant
+from stackd.base.time import Clock
 from stackd.content.archive import pack
 from stackd.content.store import ContentStore
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
-from stackd.engine.admit.inputs import SuspendSource
-from stackd.engine.admit.precondition import Precondition
-from stackd.engine.state.builds import Build
-from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.store import Changes
-from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
+from stackd.engine.state.values import NodeState, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.runner import SnapshotProvider, SourceRunner, SourceRunners
-from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import Work
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.images.content_replicator import ContentReplicator
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.controller import SyncController
+from stackd.manager.sources.deployer import SourceDeployer, replicate_nothing
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.promotion import PromotedCommits
 from stackd.manager.sources.replaced_files import ReplacedFiles
+from stackd.manager.sources.runner import SourceRunner
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.util.retry import wait_event
-
-log = logging.getLogger(__name__)
 
 
 class MountedFileStore:
@@ -93,189 +82,74 @@ REGISTER_TIMEOUT_SECONDS = 10.0
 node, all tasks would briefly be pending.
 """
 
-START_TIMEOUT_SECONDS = REGISTER_TIMEOUT_SECONDS + 5.0
-"""Maximum time that a user's sync request waits for a new leader to start polling the git repositories and directories that it
-deploys from.
-"""
-
-
-RESUME_SECONDS = 1.0
-"""Minimum delay between attempts to record that a git repository's timed pause in deployments has ended, so that a full disk
-does not cause a busy loop.
-"""
-
 MIRRORS = "git"
 """Subdirectory of the data directory that holds a mirror of each git repository that the cluster deploys from."""
 
 
-class SourceController:
-    """Runs on the leader, and keeps a poller running for each git repository or directory that the cluster deploys from. It
-    also serves users' requests to sync now.
-
-    Call `attach` before the controller runs.
-    """
+class SourceController(SyncController):
+    """The controller of sources, with this host's mirrors and directories. Call `attach` before it runs."""
 
     def __init__(self, options: UpOptions, node_id: NodeId, key: RootKey, clock: Clock) -> None:
+        super().__init__(clock)
         self.naming = InitialSourceRegistration(source_from_options(options, node_id))
         self._options = options
         self._node_id = node_id
         self._key = key
-        self._clock = clock
-        self._writer: Writer | None = None
         self._contents: ContentReplicator | None = None
         self._tags: TagResolver | None = None
-        self._sources = SourceRunners()
-        self._polled: dict[str, Source] = {}
-        self._level = 0
-        self._lock = asyncio.Lock()
-        self._started = asyncio.Event()
-        self._is_stopped = False
         self._refusals: asyncio.Queue[StackdError] = asyncio.Queue()
         self.controller = Controller("sources", self.run)
 
     def attach(self, writer: Writer, contents: ContentReplicator | None = None, tags: TagResolver | None = None) -> None:
-        self._writer, self._contents, self._tags = writer, contents, tags
-        writer.listen(self._notice_builds)
-
-    def _notice_builds(self, changes: Changes) -> None:
-        for row in changes.puts:
-            if isinstance(row, Build) and row.is_current and row.images:
-                self._sources.wake(row.source)
+        """Supply the parts that are created after the controller. Without `contents`, stacks cannot mount files."""
+        self._contents = contents
+        self._tags = tags
+        self.follow(writer)
 
     async def run(self) -> None:
-        """Keep a poller running for each git or directory source in the cluster state, until cancelled or stopped."""
-        assert self._writer is not None
-        writer = self._writer
-        await self._wait_for_agent(writer)
+        """Add the source given to `stackd up`, and then poll all sources."""
+        await self._wait_for_agent(self._writer)
         try:
-            await self.naming.record(writer)
+            await self.naming.record(self._writer)
         except StackdError as error:
             self._refusals.put_nowait(error)
             return
-        if self._is_stopped:
-            return
-        self._sources, self._polled = SourceRunners(), {}
-        try:
-            async with asyncio.TaskGroup() as group:
-                running = group.create_task(self._sources.run(), name="sources")
-                while not running.done():
-                    seen = writer.applied.index
-                    await self._reconcile_pollers(writer)
-                    self._started.set()
-                    await self._resume_due(writer)
-                    await self._wait_for_change(writer, seen, running)
-        finally:
-            self._started.clear()
-            self._sources = SourceRunners()
+        await super().run()
 
     async def raise_if_refused(self) -> None:
         """Raise the cluster's error if it refused the git or directory source given to `stackd up`. Retrying cannot help."""
         raise await self._refusals.get()
 
-    async def _reconcile_pollers(self, writer: Writer) -> None:
-        """Start and stop pollers so that each active git or directory source in the cluster state has one."""
-        async with self._lock:
-            wanted = {source.name: source for source in active_sources(writer.view)}
-            level = writer.view.cluster.feature_level if writer.view.cluster is not None else 0
-            if (wanted, level) == (self._polled, self._level) and self._started.is_set():
-                return
-            is_upgraded, self._level = level != self._level, level  # a higher level stores more of each poll
-            for name in [name for name, source in self._polled.items() if is_upgraded or wanted.get(name) != source]:
-                await self._sources.remove(name)
-                del self._polled[name]
-            for name, source in wanted.items():
-                if name not in self._polled:
-                    self._polled[name] = source
-                    runner = create_runner(
-                        source,
-                        self._options,
-                        writer,
-                        self._key,
-                        self._clock,
-                        self._node_id,
-                        contents=self._contents,
-                        tags=self._tags,
-                    )
-                    self._sources.add(runner)
-            await asyncio.to_thread(
-                _remove_stale_mirrors, self._options.data_dir / MIRRORS, {one.name for one in writer.view.sources.values()}
-            )
+    def create_runner(self, source: Source) -> SourceRunner:
+        replicate = self._contents.replicate if self._contents is not None else replicate_nothing
+        deployer = SourceDeployer(self._writer, self._key, replicate, self._tags)
+        mounted = None
+        if source.kind is SourceKind.DIRECTORY:
+            record = self._options.data_dir / MIRRORS / source.name / "mounted-files.json"
+            mounted = ReplacedFiles(self._writer, source.name, Path(source.location), record)
+        return SourceRunner(
+            source.name, HostLabelledOrigin(self._host_name, self._open(source)), deployer, self._clock, mounted
+        )
 
-    async def _resume_due(self, writer: Writer) -> None:
-        """Resume syncing the git or directory sources whose suspension has expired. A failed write is retried on the next
-        pass.
-        """
-        now = self._clock.now()
-        for name in [name for name, until in _resume_times(writer.view).items() if until <= now]:
-            try:
-                await writer.submit(SuspendSource(name=name, principal=SYSTEM, resume=True))
-            except StackdError as error:
-                log.info("failed to resume source: source=%s code=%s", name, error.code)
+    async def remove_mirrors(self, kept: Set[str]) -> None:
+        await asyncio.to_thread(_remove_stale_mirrors, self._options.data_dir / MIRRORS, kept)
 
-    async def _wait_for_change(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
-        """Wait until the pollers of git repositories may need updating: a Raft entry after index `seen` is applied, a
-        repository's timed pause ends, or the polling task `running` stops.
-        """
-        due = min(_resume_times(writer.view).values(), default=None)
-        seconds = None if due is None else max(RESUME_SECONDS, (due - self._clock.now()) / SECOND)
-        changed = asyncio.ensure_future(writer.applied.wait_past(seen))
+    def _open(self, source: Source) -> SnapshotProvider:
         try:
-            await asyncio.wait((changed, running), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            changed.cancel()
+            origin = origin_on(self._node_id, source, self._options, self._writer, self._key, self._contents)
+        except StackdError as error:  # an unusable source must not block other sources or the daemon
+            return UnreadableOrigin(error)
+        except Exception as error:
+            why = self._writer.faults.record(Work("source", f"open source {source.name}", source.name), error)
+            return UnreadableOrigin(StackdError("source.failed", f"failed to read the source: {why}"))
+        if source.after and isinstance(origin, GitSource):
+            return PromotedCommits(source.name, origin, self._writer, source.interval_ns or self._options.interval_ns)
+        return origin
 
-    async def sync_now(
-        self,
-        source: str,
-        *,
-        approve_prune: bool,
-        adopt: bool,
-        takes_volumes: bool = False,
-        insist: bool,
-        abandoned: tuple[str, ...] = (),
-        precondition: Precondition | None = None,
-    ) -> None:
-        """Check the git repository or directory `source` for changes now, and deploy them. Raises Refused("source.suspended")
-        if a user has paused it, or the errors of `SourceRunners.sync_now`.
-        """
-        assert self._writer is not None
-        known = self._writer.view.sources.get(source)
-        if known is not None and known.suspension is not None:
-            raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"run `stackd source resume {source}`")
-        if not await wait_event(self._started, START_TIMEOUT_SECONDS):
-            raise Unavailable(
-                "source.starting", "this manager has not started polling git and directory sources yet", hint="try again"
-            )
-        earlier = {row.id for row in revisions_of(self._writer.view, source)}
-        for may_repeat in (managing_source(self._writer.view) is not None, False):
-            await self._reconcile_pollers(self._writer)
-            try:
-                return await self._sources.sync_now(
-                    source,
-                    approve_prune=approve_prune,
-                    adopt=adopt,
-                    takes_volumes=takes_volumes,
-                    force=insist,
-                    abandoned=abandoned,
-                    precondition=precondition,
-                )
-            except Unavailable as error:  # a cluster file that changes the allowlist restarts its own poller
-                if error.code != "source.changing" or not may_repeat:
-                    raise
-            deployed = {row.label for row in revisions_of(self._writer.view, source) if row.id not in earlier}
-            if precondition is not None and precondition.commit in deployed:
-                break  # the plan has been carried out, so a repetition would find it stale
-        return None
-
-    def last_snapshot(self, source: str) -> SourceSnapshot | None:
-        return self._sources.last_snapshot(source)
-
-    def last_polls(self) -> Mapping[str, Instant]:
-        return self._sources.last_polls()
-
-    async def stop_sources(self) -> None:
-        self._is_stopped = True
-        await self._sources.stop()
+    def _host_name(self) -> str:
+        """Return this host's name for errors that may be specific to it, or "" if it is the only manager."""
+        view = self._writer.view
+        return node_name(view, self._node_id) if _count_managers(view) > 1 else ""
 
     async def _wait_for_agent(self, writer: Writer) -> None:
         try:
@@ -284,25 +158,6 @@ class SourceController:
                     await writer.applied.wait_past(writer.applied.index)
         except TimeoutError:
             pass  # other nodes can run the tasks
-
-
-def active_sources(view: View) -> list[Source]:
-    """Return the git repositories and directories to poll for stack files, leaving out the suspended ones.
-
-    The records are normalized, so that any difference from an earlier result means that the poller must be restarted. A
-    repository without its own list of allowed host paths gets the cluster's.
-    """
-    bound = [with_allowlist(view, source) for source in view.sources.values() if source.suspension is None]
-    bound = [msgspec.structs.replace(source, moved=False, hold=None, held_stacks=(), approved_content=None) for source in bound]
-    return sorted(bound, key=lambda source: source.name)
-
-
-def with_allowlist(view: View, source: Source) -> Source:
-    """Return a git source with the cluster's list of allowed host access, if it has none of its own."""
-    allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
-    return (
-        msgspec.structs.replace(source, allowed=allowed) if source.kind is SourceKind.GIT and source.allowed is None else source
-    )
 
 
 def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
@@ -314,56 +169,9 @@ def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
             shutil.rmtree(mirror, ignore_errors=True)
 
 
-def _resume_times(view: View) -> dict[str, Instant]:
-    """Return the time at which syncing resumes for each git or directory source that is suspended temporarily."""
-    suspended = ((source.name, source.suspension) for source in view.sources.values())
-    return {name: suspension.until for name, suspension in suspended if suspension is not None and suspension.until}
-
-
 def _is_ready(writer: Writer, node_id: NodeId) -> bool:
     status = writer.view.node_statuses.get(node_id)
     return status is not None and status.state is NodeState.READY
-
-
-def create_runner(
-    source: Source,
-    options: UpOptions,
-    writer: Writer,
-    key: RootKey,
-    clock: Clock,
-    node: NodeId,
-    *,
-    contents: ContentReplicator | None = None,
-    tags: TagResolver | None = None,
-) -> SourceRunner:
-    """Create the poller that watches a git repository or directory from this node, and deploys the stacks in it.
-
-    `contents` stores the files that stacks mount; with None, stacks cannot mount files. `tags` resolves image tags.
-    """
-
-    def host_name() -> str:
-        """Return this host's name for git sync errors, which may be specific to this manager, or "" if it is the only
-        manager.
-        """
-        return node_name(writer.view, node) if _count_managers(writer.view) > 1 else ""
-
-    try:
-        origin = origin_on(node, source, options, writer, key, contents)
-    except StackdError as error:  # an unusable source must not block other sources or the daemon
-        origin = UnreadableOrigin(error)
-    except Exception as error:
-        why = writer.faults.record(Work("source", f"open source {source.name}", source.name), error)
-        origin = UnreadableOrigin(StackdError("source.failed", f"failed to read the source: {why}"))
-    if source.after and isinstance(origin, GitSource):
-        origin = PromotedCommits(source.name, origin, writer, source.interval_ns or options.interval_ns)
-    proposals = (
-        SourceDeployer(writer, key, contents.replicate, tags)
-        if contents is not None
-        else SourceDeployer(writer, key, tags=tags)
-    )
-    record = options.data_dir / MIRRORS / source.name / "mounted-files.json"
-    mounted = ReplacedFiles(writer, source.name, Path(source.location), record) if source.kind is SourceKind.DIRECTORY else None
-    return SourceRunner(source.name, HostLabelledOrigin(host_name, origin), proposals, clock, mounted)
 
 
 def _count_managers(view: View) -> int:

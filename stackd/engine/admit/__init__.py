@@ -73,13 +73,12 @@ from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
 from stackd.engine.admit.commands.sign_ins import create_sign_in, revoke_sign_ins, use_sign_in
+from stackd.engine.admit.commands.source_reports import report_notifications, report_source
 from stackd.engine.admit.commands.sources import (
     approve_source,
     free_stacks,
     put_source,
     remove_source,
-    report_notifications,
-    report_source,
     suspend_source,
 )
 from stackd.engine.admit.commands.stops import set_stopped

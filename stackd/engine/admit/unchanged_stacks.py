@@ -41,10 +41,10 @@ def effective_deployment(draft: Draft, given: DeployCommit) -> DeployCommit:
 
 
 def _is_ordinary_commit(given: DeployCommit) -> bool:
-    """Return True unless a commit adopts stacks, or names a stack twice and will be refused."""
+    """Return True unless a user's sync adopts stacks, or the commit names a stack twice and will be refused."""
     names = {stack.name for stack in given.stacks}
     is_unambiguous = len(names) == len(given.stacks) and names.isdisjoint(given.prune)
-    return is_unambiguous and not given.adopt
+    return is_unambiguous and (given.keeps_drift or not given.adopt)
 
 
 def _without_drifted_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:

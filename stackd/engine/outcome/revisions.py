@@ -15,6 +15,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.promotion import revisions_in_promotion, revisions_of
 from stackd.engine.state.release_history import has_failed_release
 from stackd.engine.state.releases import Release
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -30,7 +31,9 @@ def awaits_correction(view: View, stack: str) -> bool:
     if not (source and has_failed_release(view, stack)) or (latest := latest_revision(view, source)) is None:
         return False
     status = view.source_statuses.get(source)
-    return stack in latest.left or (status is not None and status.seen != latest.label and bool(status.waits or status.error))
+    return stack in latest.left or (
+        status is not None and status.seen != latest.label and bool(status.error or waits_of(status))
+    )
 
 
 def latest_revision(view: View, source: str) -> Revision | None:

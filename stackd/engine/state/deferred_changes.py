@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.engine.state.source_progress import progress_of
 from stackd.engine.state.status import DeferredChanges, SourceStatus
 from stackd.engine.state.view import View
 
@@ -21,7 +22,10 @@ def undeployed_stacks(status: SourceStatus) -> dict[str, str]:
 def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple[DeferredChanges, ...]:
     """Return the value of `SourceStatus.deferred` after the poll that resulted in `status`."""
     known = {one.commit: one for one in (before.deferred if before is not None else ())}
-    earlier, present = undeployed_stacks(before) if before is not None else {}, undeployed_stacks(status)
+    earlier = {gate.stack: gate.definition for change in progress_of(before).pending for gate in change.gates}
+    if before is not None:
+        earlier |= undeployed_stacks(before)
+    present = undeployed_stacks(status)
     if present:
         entry = known.pop(status.seen, DeferredChanges(commit=status.seen))
         is_new_commit = before is None or before.seen != status.seen

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.view import View
 
 
@@ -21,7 +22,7 @@ def awaited_builds(view: View, source: Source) -> list[Build]:
     status = view.source_statuses.get(source.name)
     if status is None or source.suspension is not None:
         return []
-    awaited = {wait.build for wait in status.waits if wait.build}
+    awaited = {wait.build for wait in waits_of(status) if wait.build}
     if not awaited:
         return []
     unbuilt = (build for build in builds_of(view, source.name) if build.state is not BuildState.BUILT)

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from stackd.engine.state.values import Wait
-
 
 def linked_stacks(groups: Mapping[str, str], stacks: Iterable[str]) -> set[str]:
     """Return `stacks` and all that share a group with any of them."""
@@ -27,7 +25,6 @@ def split_by_group(groups: Mapping[str, str], stacks: Iterable[str]) -> tuple[tu
     return tuple(map(tuple, found.values()))
 
 
-def groups_after_push(waits: Iterable[Wait], changed: Iterable[str], commit: str) -> dict[str, str]:
-    """Return the groups of the waiting stacks, and of those that `commit` has `changed`."""
-    groups = {wait.stack: wait.group or wait.commit for wait in waits}  # below feature level 9, only the commit is stored
-    return groups | dict.fromkeys(linked_stacks(groups, changed), commit)
+def groups_after_push(groups: Mapping[str, str], changed: Iterable[str], commit: str) -> dict[str, str]:
+    """Return the `groups` of the waiting stacks, and that of the stacks which `commit` has `changed`."""
+    return {**groups, **dict.fromkeys(linked_stacks(groups, changed), commit)}

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from stackd.base.time import Instant, after
 from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.stack_groups import linked_stacks, split_by_group
 from stackd.engine.state.values import PrincipalKind, RevisionState, TrialState
 from stackd.engine.state.view import View
@@ -85,7 +86,7 @@ def after_reading(
     """
     known, status = candidates_of(view, source.name), view.source_statuses.get(source.after)
     suffix = upstream_of(view, source).suffix
-    origins = {one.stack.removesuffix(suffix): one.commit for one in (status.waits if status else ())}
+    origins = {one.stack.removesuffix(suffix): one.commit for one in waits_of(status)}
     untested: defaultdict[str, set[str]] = defaultdict(set)
     rows = {}
     for name in sorted(known.keys() | definitions.keys()):

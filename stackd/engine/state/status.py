@@ -15,6 +15,7 @@ from stackd.base.time import Duration, Instant
 from stackd.engine.state.canary import Canary
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, DataMount, FoundCopy
 from stackd.engine.state.filesystems import Filesystem, is_disk_missing
+from stackd.engine.state.pending import PENDING_LEVEL, SyncProgress
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -333,7 +334,7 @@ class SourceStatus(Record, tag="source-status"):
     stacks.
 
     - `warnings`: problems that did not block the deployment.
-    - `waits`: the changes that are not deployed yet.
+    - `progress`: the changes that are not deployed yet. `waits` is derived from it, for clients and older managers.
     - `outlets`, `told`, `untold`: the notification settings, the recently sent notifications, and the delivery error.
     - `passed`: the most recent commits that were not deployed.
     - `skipped`: the files that are not deployed as stacks.
@@ -354,6 +355,7 @@ class SourceStatus(Record, tag="source-status"):
     passed: Annotated[tuple[SkippedCommit, ...], since(5)] = ()
     skipped: Annotated[tuple[SkippedFile, ...], since(6)] = ()
     deferred: Annotated[tuple[DeferredChanges, ...], since(8)] = ()
+    progress: Annotated[SyncProgress | None, since(PENDING_LEVEL)] = None
 
     @property
     def key(self) -> str:

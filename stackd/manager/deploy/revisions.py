@@ -44,10 +44,10 @@ from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.gitops.sync import reason_to_hold
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.orphaned_volumes import orphaned_volumes
+from stackd.manager.deploy.removals import reason_to_hold
 from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view

@@ -83,6 +83,15 @@ def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:
     return {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
 
 
+def differing_stacks(view: View, command: DeployCommit, changed: PreparedStacks) -> set[str]:
+    """Return the stacks to which a command gives another definition. A held stack counts only if it is among the `changed`."""
+    deployed = deployed_manifests(view, command.source)
+    differing = {stack.name for stack in command.stacks if deployed.get(stack.name) != stack}
+    if (source := view.sources.get(command.source)) is not None:
+        differing -= {hold.stack for hold in source.held_stacks} - {stack.name for stack in changed.manifests}
+    return differing.difference(command.left)
+
+
 def _merge(
     view: View, wanted: Iterable[StackManifest], current: Mapping[str, StackManifest], waiting: set[str]
 ) -> tuple[StackManifest, ...]:

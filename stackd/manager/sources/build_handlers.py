@@ -18,6 +18,7 @@ from stackd.engine.state.holds import holds_of
 from stackd.engine.state.host_policy import host_access_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import builds_of, wanted_builds
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
@@ -116,7 +117,7 @@ class BuildHandlers:
         if status is None:
             return []
         if not request.is_rebuild:
-            on_trial = {wait.stack for wait in status.waits if wait.reason is WaitReason.PROMOTION}
+            on_trial = {wait.stack for wait in waits_of(status) if wait.reason is WaitReason.PROMOTION}
             missing = (build for build in builds if build.state is not BuildState.BUILT)
             return [build for build in missing if build.commit == status.seen and build.stack not in on_trial]
         if not builds:

@@ -10,17 +10,41 @@ from msgspec import structs
 
 from stackd.base.errors import Position, Problem, SpecErrors
 from stackd.base.time import Instant
+from stackd.engine.admit.commands.builds import builds_after
+from stackd.engine.admit.inputs import ReportBuilds
 from stackd.engine.state.builds import Build, BuildState, BuiltImage, build_key
 from stackd.engine.state.built_images import available_images, may_run, usable_images
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.values import BUILDS_LEVEL, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import without_stacks
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.images.model import parse_platform
+from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.promotion import promoted_images
 from stackd.spec.build_recipe import unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
+
+
+def match_builds(
+    view: View, name: str, snapshot: SourceSnapshot, now: Instant, *, is_before_builds: bool = False
+) -> tuple[SourceCommit, ReportBuilds | None]:
+    """Return a commit with the images that exist, and the report that records its builds if they aren't stored yet.
+
+    With `is_before_builds`, a hotfix lacks the images that were built for it. Raises SpecErrors.
+    """
+    if view.cluster is None or view.cluster.feature_level < BUILDS_LEVEL:
+        return SourceCommit(name, _without_built_stacks(snapshot)), None
+    if (source := view.sources.get(name)) is None:
+        return SourceCommit(name, snapshot), None
+    needed = needed_builds(view, source, snapshot, now)
+    known = {build.key: build for build in builds_of(view, name)}
+    if not (needed or known):
+        return SourceCommit(name, snapshot), None
+    rows = builds_after(view, source, needed)
+    report = ReportBuilds(source=name, builds=needed) if rows != known else None
+    return _with_built_images(name, snapshot, rows, is_before_builds=is_before_builds), report
 
 
 def needed_builds(view: View, source: Source, snapshot: SourceSnapshot, now: Instant) -> tuple[Build, ...]:
@@ -93,15 +117,18 @@ def _promoted_image(
     return next(iter(offered), None)
 
 
-def with_built_images(snapshot: SourceSnapshot, rows: Mapping[str, Build]) -> SourceSnapshot:
+def _with_built_images(
+    source: str, snapshot: SourceSnapshot, rows: Mapping[str, Build], *, is_before_builds: bool
+) -> SourceCommit:
     """Return a commit whose services name the images of their builds among `rows`, as far as these exist."""
     builds = {(build.stack, build.inputs): build for build in rows.values() if build.is_current}
-    if snapshot.is_before_builds:
+    if is_before_builds:
         own = {key: build for key, build in builds.items() if _is_built_for(build, snapshot.label)}
         builds |= {key: structs.replace(build, state=BuildState.WANTED) for key, build in own.items()}
-    return replace(
-        snapshot,
-        stacks=tuple(_with_images(stack, builds) if stack.recipes else stack for stack in snapshot.stacks),
+    stacks = tuple(_with_images(stack, builds) if stack.recipes else stack for stack in snapshot.stacks)
+    return SourceCommit(
+        source,
+        replace(snapshot, stacks=stacks),
         builds=tuple(builds.values()),
         unbuilt={stack.spec.name: stack for stack in snapshot.stacks if stack.recipes},
     )
@@ -124,15 +151,15 @@ def _with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) ->
     return replace(stack, spec=structs.replace(stack.spec, services=tuple(services)))
 
 
-def build_waits(snapshot: SourceSnapshot) -> Iterator[Wait]:
+def build_waits(commit: SourceCommit) -> Iterator[Wait]:
     """Yield a wait for each build of a commit that lacks its image."""
-    for build in snapshot.builds:
+    for build in commit.builds:
         if build.state is not BuildState.BUILT:
             image = unbuilt_name(build.stack, build.inputs)
             yield Wait(stack=build.stack, reason=WaitReason.BUILD, image=image, why=build.subject, build=build.key)
 
 
-def without_built_stacks(snapshot: SourceSnapshot) -> SourceSnapshot:
+def _without_built_stacks(snapshot: SourceSnapshot) -> SourceSnapshot:
     """Skip the stacks that ask for builds, in a cluster with older managers. Raises SpecErrors if none may be skipped."""
     problems = {}
     for stack in snapshot.stacks:

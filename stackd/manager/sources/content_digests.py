@@ -26,3 +26,10 @@ def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedD
     settings = repr(replace(snapshot.settings, positions={}))
     cluster = sorted(snapshot.cluster_file.files.items()) if snapshot.cluster_file is not None else None
     return sealer.secret_digest(b"commit" + encode_for_digest((sorted(stacks.items()), settings, cluster)))
+
+
+def cluster_file_digest(snapshot: SourceSnapshot, sealer: SecretSealer) -> str:
+    """Hash a commit's cluster file with the files that it refers to, or return "" if it has none."""
+    if snapshot.cluster_file is None:
+        return ""
+    return sealer.secret_digest(b"cluster" + encode_for_digest(sorted(snapshot.cluster_file.files.items())))

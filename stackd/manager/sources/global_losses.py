@@ -11,15 +11,15 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, TaskSpec
 
 
-def global_losses(view: View, stacks: Iterable[StackManifest], specs: Iterable[SpecRow]) -> Iterator[str]:
-    """Describe each service of `stacks` that has tasks, and would be left with none. `specs` has the new task specs."""
+def global_losses(view: View, stacks: Iterable[StackManifest], specs: Iterable[SpecRow]) -> Iterator[tuple[str, str]]:
+    """Yield the stack and a description of each service that would lose all its tasks. `specs` has the new task specs."""
     new = {row.digest: row for row in specs}
     for stack in stacks:
         for one in (one for one in stack.services if one.settings.mode is ServiceMode.GLOBAL):
             service, row = view.service_named(f"{stack.name}_{one.name}"), new.get(one.spec) or view.specs.get(one.spec)
             if service is not None and row is not None and _loses_all_nodes(view, service, row.spec):
                 constraints = ", ".join(row.spec.placement.constraints)
-                yield f"every task of {service.name} would stop, because no available node satisfies {constraints}"
+                yield stack.name, f"every task of {service.name} would stop, because no available node satisfies {constraints}"
 
 
 def _loses_all_nodes(view: View, service: Service, spec: TaskSpec) -> bool:

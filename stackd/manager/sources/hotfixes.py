@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace as replace_fields
 from functools import partial
 
 from msgspec.structs import replace
@@ -14,18 +13,22 @@ from stackd.api.control.sources import DEPLOY_HOTFIX, HotfixRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
-from stackd.engine.admit.inputs import RecordAction, RequestHotfixBuilds
+from stackd.engine.admit.inputs import RecordAction, Rejected, RequestHotfixBuilds
 from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
-from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.manager.core.planned_writes import Write, write_as_planned
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.sources.builds import match_builds
+from stackd.manager.sources.decision import Deployment
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.image_waits import image_waits
+from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.planner import SourcePlanner
+
+_HOTFIX = SyncOptions(force=False, is_hotfix=True)
 
 
 class HotfixHandlers:
@@ -50,19 +53,19 @@ class HotfixHandlers:
         precondition = Precondition.of(view, Subject(source=name))
         planned = PlanSourceRequest(source=name, commit=request.commit, stacks=request.stacks, hotfix=request.ref)
         read = (await self._planner.read(planned)).snapshot
-        snapshot = await self._deployer.with_images(name, read)
+        commit, _ = match_builds(view, name, read, self._writer.deadline_time())
         if request.plan:
             await self._check_digest(planned, request.plan, read)
-        drafted = await self._deployer.draft(name, snapshot, (), view.now)
-        if isinstance(drafted, DeployResult):
-            accepted(drafted.reply)
-            raise AssertionError("a draft without a command is a refusal")
-        if missing := tuple(build for build in snapshot.builds if build.state is not BuildState.BUILT):
+        drafted = (await self._deployer.decide(commit, _HOTFIX, view.now)).outcome
+        if isinstance(drafted, Rejected):
+            accepted(drafted)
+        assert isinstance(drafted, Deployment), "a hotfix has a stack"
+        if missing := tuple(build for build in commit.builds if build.state is not BuildState.BUILT):
             await self._writer.execute(
                 RequestHotfixBuilds(
                     source=name,
-                    commit=snapshot.label,
-                    stacks=tuple(snapshot.stack_names()),
+                    commit=read.label,
+                    stacks=tuple(read.stack_names()),
                     builds=tuple(map(_as_new, missing)),
                     principal=caller.principal,
                 )
@@ -75,7 +78,7 @@ class HotfixHandlers:
 
         async def write() -> None:
             accepted(await self._deployer.submit(hotfix, precondition))
-            message = f"hotfix {snapshot.label} deployed to {', '.join(request.stacks)}"
+            message = f"hotfix {read.label} deployed to {', '.join(request.stacks)}"
             await self._writer.execute(
                 RecordAction(kind="source.hotfix", subject=name, message=message, principal=caller.principal)
             )
@@ -89,7 +92,7 @@ class HotfixHandlers:
         except Refused as error:
             if error.code != "plan.stale" or not any(stack.recipes for stack in read.stacks):
                 raise
-            await self._planner.check_digest(planned, digest, Preview(replace_fields(read, is_before_builds=True)))
+            await self._planner.check_digest(planned, digest, Preview(read, is_before_builds=True))
 
 
 def _as_new(build: Build) -> Build:

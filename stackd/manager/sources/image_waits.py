@@ -12,6 +12,7 @@ from stackd.base.time import Instant, after
 from stackd.engine.state.candidates import candidate_key
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
+from stackd.engine.state.source_progress import progress_of
 from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.view import View
@@ -31,7 +32,7 @@ def image_waits(
     if not (missing and source and source.kind is SourceKind.GIT and cluster and cluster.feature_level >= TAG_LOOKUPS_LEVEL):
         return ()
     images = {row.digest: row.spec.container.image for row in prepared.specs}
-    known = {(one.stack, one.image): one for one in status.waits} if status is not None else {}
+    known = {(gate.stack, gate.image): gate for change in progress_of(status).pending for gate in change.gates}
     deadlines: dict[tuple[str, str], int] = {}
     for stack in stacks:
         awaited = missing - _deployed_images(view, stack.name)

@@ -41,10 +41,8 @@ from stackd.engine.state.view import View
 from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.environment_claims import overlaps
 from stackd.gitops.remote import validate_ref
-from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
-from stackd.gitops.sync import SyncDecision
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.reply import accepted
@@ -52,10 +50,13 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import outdated_warnings
 from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
+from stackd.manager.deploy.removals import Removals
 from stackd.manager.sources.approvals import deployed_manifests
-from stackd.manager.sources.builds import build_waits
-from stackd.manager.sources.deployer import Deployment, SourceDeployer
+from stackd.manager.sources.builds import build_waits, match_builds
+from stackd.manager.sources.decision import Decision, Deployment
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
+from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
 from stackd.manager.views.builds import build_hint
@@ -106,7 +107,7 @@ class SourcePlanner:
         self._previews = previews
         self._off_loop = off_loop
         self._tags = tags
-        self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop, dry_run=True)
+        self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop)
         self._lock = asyncio.Lock()
 
     @property
@@ -133,23 +134,29 @@ class SourcePlanner:
         if request.resumes:  # a hold outlasts a suspension
             source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
         preview = await self.read(request, preview)
-        snapshot, latest = preview.snapshot, latest_revision(self._writer.view, source.name)
-        if not is_sync and latest is not None and latest.label != snapshot.label:
-            snapshot = replace_fields(snapshot, keeps_drift=True)
+        latest = latest_revision(self._writer.view, source.name)
+        is_new_commit = latest is not None and latest.label != preview.snapshot.label
+        options = SyncOptions(
+            force=not request.stacks and (is_sync or not is_new_commit),
+            approve_prune=request.approve_prune,
+            is_plan=True,
+            is_hotfix=bool(request.stacks and request.hotfix),
+            new_images=values or request.checkout is None,  # a viewer must not make the manager contact other hosts
+        )
         async with self._lock:
-            decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
-            plan, command = await self._plan(
-                source, snapshot, decision, values=values, is_checkout=request.checkout is not None
-            )
+            decision = await self._decide(source.name, preview, options)
+            snapshot = decision.selection.snapshot
+            removals = decision.selection.removals
+            plan, command = await self._plan(source, decision, request, values=values)
             if snapshot.stacks_of is not None and source.environment:
                 shared = overlaps(snapshot.settings.environments, snapshot.stacks_of, source.environment)
                 snapshot = replace_fields(snapshot, warnings=(*snapshot.warnings, *await self._off_loop(list, shared)))
         commit = PlannedCommitView(
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
         )
-        warnings = (*_source_warnings(source, snapshot, decision, is_merge=bool(request.ref)), *plan.warnings)
+        warnings = (*_source_warnings(source, snapshot, removals, is_merge=bool(request.ref)), *plan.warnings)
         skipped = tuple(one.name for one in snapshot.broken)
-        plan = replace(plan, commit=commit, held_prune=decision.held, warnings=warnings, skipped=skipped)
+        plan = replace(plan, commit=commit, held_prune=removals.held, warnings=warnings, skipped=skipped)
         plan = (
             with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
         )
@@ -166,21 +173,26 @@ class SourcePlanner:
         if snapshot.problems:
             raise SpecErrors(snapshot.problems)
         async with self._lock:
-            decision, snapshot = await select_stacks(name, snapshot, self._deployer, approve_prune=False)
-            if all(one.spec.name != stack for one in snapshot.stacks):
-                raise Refused("plan.refused", f"{ref} would not deploy {stack}; run `stackd plan --source {name} --ref {ref}`")
-            for wait in build_waits(snapshot):
-                if wait.stack == stack:
-                    raise Refused("plan.refused", f"{ref} needs {wait.awaited}, and a branch is built only once it is merged")
-            drafted = await self._deployer.draft(name, snapshot, decision.prune, self._writer.view.now)
-        if isinstance(drafted, DeployResult):
-            assert isinstance(drafted.reply, Rejected)
-            raise Refused("plan.refused", drafted.reply.message)
+            decision = await self._decide(name, Preview(snapshot), SyncOptions(is_plan=True))
+        drafted = decision.outcome
+        if drafted is None or stack not in decision.selection.snapshot.stack_names():
+            raise Refused("plan.refused", f"{ref} would not deploy {stack}; run `stackd plan --source {name} --ref {ref}`")
+        for wait in build_waits(decision.selection.commit):
+            if wait.stack == stack:
+                raise Refused("plan.refused", f"{ref} needs {wait.awaited}, and a branch is built only once it is merged")
+        if isinstance(drafted, Rejected):
+            raise Refused("plan.refused", drafted.message)
         copy = approved_copy(self._writer.store, name, snapshot.label)
         inputs = (StageContent(specs=drafted.prepared.specs, blobs=drafted.prepared.blobs), drafted.command)
         trial = await self._off_loop(lambda: forecast(copy, inputs, copy.view.now, ahead=False))
         accepted(trial.replies[-1])
         return trial.view, snapshot.label
+
+    async def _decide(self, name: str, preview: Preview, options: SyncOptions) -> Decision:
+        view = self._writer.view
+        now = self._writer.deadline_time()
+        commit, _ = match_builds(view, name, preview.snapshot, now, is_before_builds=preview.is_before_builds)
+        return await self._deployer.decide(commit, options, view.now)
 
     async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
         """Format the plan of `snapshot` without the values that aren't known to be in the repository."""
@@ -239,7 +251,7 @@ class SourcePlanner:
         named = {name.removesuffix(source.suffix) for name in stacks}
         selected = named if hotfix else with_linked(candidates_of(view, source.name), named)
         whole = (await self.previews.read(source, "", validate_ref(hotfix) or offer.label)).snapshot
-        snapshot = replace_fields(whole.narrowed_to({name + source.suffix for name in selected}), is_hotfix=bool(hotfix))
+        snapshot = whole.narrowed_to({name + source.suffix for name in selected})
         for name in () if snapshot.problems else sorted({name + source.suffix for name in named} - snapshot.stack_names()):
             if hotfix or source_of(view, name) != source.name:
                 message = f'{hotfix or offer.label[:12]} has no stack "{name}" for source {source.name}'
@@ -254,20 +266,18 @@ class SourcePlanner:
         return await self.previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
 
     async def _plan(
-        self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_checkout: bool
+        self, source: Source, decision: Decision, request: PlanSourceRequest, *, values: bool
     ) -> tuple[PlanView, DeployCommit | None]:
-        """Simulate the deployment of a commit. For a viewer's checkout, only the image tags that are already deployed are
-        looked up in registries.
-        """
+        """Simulate the deployment that was decided for a commit."""
         writer = self._writer
-        if not decision.deploy:
-            digest = self._sign(source.name, decision.held)
+        snapshot = decision.selection.snapshot
+        removals = decision.selection.removals
+        drafted = decision.outcome
+        if drafted is None:
+            digest = self._sign(source.name, removals.held)
             return PlanView(base_version=base_version(writer.view), changes=False, services=(), prune=(), digest=digest), None
-        is_trusted = values or not is_checkout
-        drafted = await self._deployer.draft(source.name, snapshot, decision.prune, writer.view.now, new_images=is_trusted)
-        if isinstance(drafted, DeployResult):
-            assert isinstance(drafted.reply, Rejected)
-            return refused_plan(writer.view, drafted.reply, decision.prune), None
+        if isinstance(drafted, Rejected):
+            return refused_plan(writer.view, drafted, removals.prune), None
         deployed = deployed_manifests(writer.view, source.name)
         changed = [one for one in drafted.command.stacks if deployed.get(one.name) != one]
         entries = drafted.cluster.entries if drafted.cluster is not None else ()
@@ -276,7 +286,7 @@ class SourcePlanner:
             failures=True,
             read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
             now=writer.now,
-            sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect, *entries),
+            sign=lambda effect: self._sign(source.name, changed, removals.prune, removals.held, effect, *entries),
         )
         before, copy, abandoned = (
             writer.store.freeze().view,
@@ -291,20 +301,21 @@ class SourcePlanner:
             abandoned.set()
         if not plan.refused:
             hint = f"the commit would wait for `stackd sync {source.name} --approve-prune`"
-            losses = (WarningView(message=one, hint=hint) for one in await self._deployer.losses(drafted))
+            losses = (WarningView(message=loss, hint=hint) for loss in decision.losses)
             warnings = (*losses, *(drafted.cluster.warnings if drafted.cluster else ()), *plan.warnings)
-            if is_checkout:
+            if request.checkout is not None:
                 warnings += tuple(outdated_warnings(before, await self._tags.find_outdated(drafted.prepared)))
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
-        deferred = list(_deferrals(source, snapshot, drafted))
+        deferred = list(_deferrals(source, decision, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
         if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
-        if snapshot.is_hotfix:
-            deferred = [f"{wait.stack} needs {wait.awaited}, which starts with the approval" for wait in build_waits(snapshot)]
+        if request.stacks and request.hotfix:
+            unbuilt = build_waits(decision.selection.commit)
+            deferred = [f"{wait.stack} needs {wait.awaited}, which starts with the approval" for wait in unbuilt]
         return replace(plan, deferred=tuple(deferred) if plan.changes else ()), drafted.command
 
     def _sign(self, *effect: object) -> str:
@@ -347,12 +358,10 @@ def _recipes_named_in(stack: StackSpec) -> dict[str, BuildRecipe]:
     return recipes
 
 
-def _source_warnings(
-    source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, is_merge: bool
-) -> Iterator[WarningView]:
-    if decision.held:
+def _source_warnings(source: Source, snapshot: SourceSnapshot, removals: Removals, *, is_merge: bool) -> Iterator[WarningView]:
+    if removals.held:
         yield WarningView(
-            message=f"the removal of {', '.join(decision.held)} would wait for approval: {decision.reason}",
+            message=f"the removal of {', '.join(removals.held)} would wait for approval: {removals.reason}",
             hint=f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`",
         )
     for one in snapshot.broken:
@@ -375,22 +384,22 @@ def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator
             yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
-def _deferrals(source: Source, snapshot: SourceSnapshot, deployment: Deployment) -> Iterator[str]:
+def _deferrals(source: Source, decision: Decision, deployment: Deployment) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)
-    if code := deferral_code(source, snapshot.label, deployment.command.content):
+    if code := deferral_code(source, deployment.command.label, deployment.command.content):
         subject = "the source" if code == HELD else "the commit"
         yield awaited_by_deferred(source, code).describe(subject, source.name)
-    for wait in deployment.waits:
+    for wait in decision.verdict.waits:
         if wait.reason is WaitReason.BUILD:
             yield f"{wait.stack} is waiting for {wait.awaited}; once the commit is in the source, {build_hint(source)}"
         else:
             yield _describe_wait(wait, source.name)
-    unapproved = {wait.stack for wait in deployment.waits if wait.reason is WaitReason.APPROVAL}
+    unapproved = {wait.stack for wait in decision.verdict.waits if wait.reason is WaitReason.APPROVAL}
     if code == UNAPPROVED:
         unapproved = {stack.name for stack in deployment.changed}
-    for build in snapshot.builds:
+    for build in decision.selection.commit.builds:
         if build.stack in unapproved and build.state is BuildState.BUILT:
             image = build.images[-1]
             yield f"the approval covers the image {image.name} of {build.subject}, which {image.by} has built"

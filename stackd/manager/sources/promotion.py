@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import Protocol
 
 from stackd.base.ids import ManifestDigest
@@ -15,7 +14,9 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import has_passed, promotable_commits, promotion_of
-from stackd.engine.state.stack_promotion import candidates_of, obstacles, stack_offer
+from stackd.engine.state.source_progress import waits_of
+from stackd.engine.state.stack_promotion import Obstacle, candidates_of, obstacles, stack_offer
+from stackd.engine.state.values import Approval
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
@@ -38,7 +39,7 @@ class CommitReader(Protocol):
 
 class PromotedCommits:
     """Provides the sync loop of the git source `name` with the commit that was promoted from its upstream source (`--after`).
-    Implements `gitops.runner.SnapshotProvider`.
+    Implements `gitops.snapshot.SnapshotProvider`.
     """
 
     def __init__(self, name: str, reader: CommitReader, writer: Writer, interval_ns: Duration) -> None:
@@ -53,12 +54,12 @@ class PromotedCommits:
         label, which deploys nothing. The newest commit is read for that, so that a wrong URL or environment is reported at
         once.
         """
-        self._provided = commit, gate_state = self._promoted()
+        self._provided = commit, _ = self._promoted()
         found = await self._reader.snapshot(commit)
-        return (
-            replace(found, gate_state=gate_state)
-            if commit
-            else SourceSnapshot("", problems=tuple(one for one in found.problems if one.code.startswith("environment.")))
+        if commit:
+            return found
+        return SourceSnapshot(
+            "", problems=tuple(problem for problem in found.problems if problem.code.startswith("environment."))
         )
 
     async def changed(self) -> None:
@@ -78,11 +79,21 @@ class PromotedCommits:
             return "", None
         if (offer := stack_offer(view, source)) is None:
             return promotion_of(view, source, now).commit, None
-        status, rows = view.source_statuses.get(source.name), candidates_of(view, source.name)
-        waiting = {one.stack.removesuffix(source.suffix) for one in (status.waits if status else ())}
-        pending = {name: row for name, row in rows.items() if row.group or row.hotfix or name in waiting}
-        approvals = {name: row.approval for name, row in pending.items()}
-        return offer.label, (obstacles(view, source, offer, pending, now), approvals) if pending else None
+        return offer.label, promotion_state(view, source, now)
+
+
+def promotion_state(view: View, source: Source, now: Instant) -> list[tuple[str, Obstacle | None, Approval | None]]:
+    """Return what stands in the way of each stack that awaits its promotion with `promote: stack`, and its approval."""
+    if (offer := stack_offer(view, source)) is None:
+        return []
+    waiting = {wait.stack.removesuffix(source.suffix) for wait in waits_of(view.source_statuses.get(source.name))}
+    pending = {
+        name: row for name, row in candidates_of(view, source.name).items() if row.group or row.hotfix or name in waiting
+    }
+    if not pending:
+        return []
+    found = obstacles(view, source, offer, pending, now)
+    return [(name, found.get(name), pending[name].approval) for name in sorted(pending)]
 
 
 def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:

@@ -41,7 +41,7 @@ class _File(NamedTuple):
 
 
 class ReplacedFiles:
-    """Follows the files in `root` that the services of `source` mount. Implements `gitops.runner.MountedFiles`."""
+    """Follows the files in `root` that the services of `source` mount."""
 
     def __init__(self, writer: Writer, source: str, root: Path, record: Path, off_loop: OffLoop = asyncio.to_thread) -> None:
         self._off_loop = off_loop
@@ -51,6 +51,7 @@ class ReplacedFiles:
             self._files = msgspec.json.decode(record.read_bytes(), type=dict[str, _File])
 
     async def scan(self, snapshot: SourceSnapshot) -> None:
+        """Notice the replaced files. Call it before a deployment, whose new tasks get them anyway."""
         wanted = (service.task for stack in snapshot.stacks for service in stack.spec.services)
         deployed = (spec_of(self._writer.view, service.spec) for service in self._services())
         paths = {path for spec in (*wanted, *deployed) for path in self._paths(spec)}
@@ -63,6 +64,7 @@ class ReplacedFiles:
             self._files = files
 
     async def refresh(self, snapshot: SourceSnapshot, now: Instant) -> list[Problem]:
+        """Restart the services that still have a replaced file, and return a warning for each that must wait."""
         warnings = []
         for service, path in list(self._outdated()):
             restart = ForceUpdate(

@@ -13,9 +13,8 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import awaited_builds, wanted_builds
 from stackd.engine.state.values import FailureEvidence, NodeState, Wait
 from stackd.engine.state.view import View
-from stackd.gitops.runner import COMMIT_DIGITS
 from stackd.manager.core.lookup import find_builder
-from stackd.manager.views.problems import ACT, KNOW
+from stackd.manager.views.problems import ACT, COMMIT_DIGITS, KNOW
 from stackd.manager.views.stack_results import Finding
 
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from stackd.daemon.clock import SystemClock
 from stackd.gitops.directory_source import SWEEP_SECONDS, DirectorySource
-from stackd.gitops.runner import SourceRunner
-from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file, until, write
+from stackd.manager.sources.options import SyncOptions
+from tests.support.builders.sources import Repository, a_stack_file, until, write
+from tests.support.builders.synced_cluster import SyncedCluster, polling_cluster, synced_cluster
 
 WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    file: ./motd.txt\n")
 
@@ -23,9 +23,9 @@ Scenario = Callable[["Followed"], Awaitable[None]]
 
 
 class Followed:
-    """A watched directory source and the fake cluster that it deploys to."""
+    """A watched directory source and the cluster that it deploys to."""
 
-    def __init__(self, root: Path, cluster: MemoryCluster) -> None:
+    def __init__(self, root: Path, cluster: SyncedCluster) -> None:
         self.root = root
         self.cluster = cluster
 
@@ -36,6 +36,7 @@ class Followed:
 
     async def runs(self, image: str, stack: str = "shop") -> None:
         await until(lambda: self.image(stack) == image)
+        await until(lambda: any(report.seen == self.cluster.deployed[-1].label for report in self.cluster.reports))
 
     async def reports(self, error_code: str) -> None:
         await until(lambda: self.cluster.reports[-1].error_code == error_code)
@@ -43,19 +44,13 @@ class Followed:
 
 def run_scenario(
     root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600, grace_seconds: float = 0.3
-) -> MemoryCluster:
-    async def main() -> MemoryCluster:
-        cluster = MemoryCluster()
+) -> SyncedCluster:
+    async def main() -> SyncedCluster:
         origin = DirectorySource(
             root, environment={}, key=b"k", exclude=exclude, sweep_seconds=sweep_seconds, grace_seconds=grace_seconds
         )
-        sync_task = asyncio.create_task(SourceRunner("infra", origin, cluster, SystemClock()).run())
-        try:
-            await until(lambda: bool(cluster.reports))
+        async with polling_cluster(origin) as cluster:
             await scenario(Followed(root, cluster))
-        finally:
-            sync_task.cancel()
-            await asyncio.gather(sync_task, return_exceptions=True)
         return cluster
 
     before = threading.active_count()
@@ -141,13 +136,14 @@ def test_new_stack_is_deployed_together_with_the_removal_of_one_that_it_may_repl
 
 def test_requested_sync_removes_a_missing_stack_at_once_and_for_good(root):
     async def main():
-        cluster, origin = MemoryCluster(), DirectorySource(root, environment={}, key=b"k", grace_seconds=3600)
-        runner, stacks = SourceRunner("infra", origin, cluster, SystemClock()), []
-        await runner.sync_now()
-        (root / "other.yaml").unlink()
-        for force in (False, True, False):
-            await runner.sync_now(force=force)
-            stacks.append(set(cluster.stacks))
+        origin = DirectorySource(root, environment={}, key=b"k", grace_seconds=3600)
+        stacks = []
+        async with synced_cluster(origin) as cluster:
+            await cluster.runner.sync_now()
+            (root / "other.yaml").unlink()
+            for force in (False, True, False):
+                await cluster.runner.sync_now(SyncOptions(force=force))
+                stacks.append(cluster.stacks)
         await origin.close()
         assert stacks == [{"shop", "other"}, {"shop"}, {"shop"}]
 

@@ -13,13 +13,12 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND, Duration
-from stackd.daemon.clock import SystemClock
 from stackd.gitops.git import GitMirror
 from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.remote import Remote, validate_remote
-from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
-from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file, until
+from tests.support.builders.sources import Repository, a_stack_file, until
+from tests.support.builders.synced_cluster import polling_cluster
 
 pytestmark = pytest.mark.needs("git")
 
@@ -121,13 +120,11 @@ def test_git_snapshot_lists_commits_skipped_between_polls(repository: Repository
         for subjects in (("2",), ("3", "4", "5")):
             push(*subjects)
             snapshot = await source.snapshot()
-            assert snapshot.skipped_commits is not None
-            found = await snapshot.skipped_commits(known)
-            assert [(one.commit, one.subject, one.newer) for one in found] == [
-                (commit, subject, snapshot.label) for commit, subject in zip(made[:-1], subjects[:-1], strict=True)
-            ]
+            assert snapshot.commits_since is not None
+            found = await snapshot.commits_since(known)
+            assert [(commit.id, commit.subject) for commit in found] == list(zip(made[:-1], subjects[:-1], strict=True))
             known = snapshot.label
-        assert await snapshot.skipped_commits("0" * 40) == (), "a commit that is not an ancestor gives no skipped commits"
+        assert await snapshot.commits_since("0" * 40) == (), "a commit that is not an ancestor gives no skipped commits"
         repository.git("reset", "--quiet", "--hard", first)
         push("6", "7")
         assert image(await source.snapshot(), "shop") == "app:7", "the mirror has what it needs"
@@ -226,9 +223,7 @@ def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> N
     away = repository.path.parent / "away"
 
     async def main() -> None:
-        source, cluster = a_source(repository, interval_ns=Duration(20 * MILLISECOND)), MemoryCluster()
-        sync_task = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
-        try:
+        async with polling_cluster(a_source(repository, interval_ns=Duration(20 * MILLISECOND))) as cluster:
             await until(lambda: cluster.stacks == {"shop"})
             repository.path.rename(away)
             await until(lambda: cluster.reports[-1].error_code == "source.git.failed")
@@ -236,9 +231,6 @@ def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> N
             await until(lambda: not cluster.reports[-1].error)
             await asyncio.to_thread(repository.commit, {"blog.yaml": a_stack_file()})
             await until(lambda: cluster.stacks == {"shop", "blog"})
-        finally:
-            sync_task.cancel()
-            await asyncio.gather(sync_task, return_exceptions=True)
 
     asyncio.run(main())
 
@@ -248,16 +240,11 @@ def test_deleting_the_source_branch_prunes_no_stacks(repository: Repository) -> 
     repository.git("branch", "live")
 
     async def main() -> None:
-        source, cluster = a_source(repository, ref="live", interval_ns=Duration(20 * MILLISECOND)), MemoryCluster()
-        sync_task = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
-        try:
+        async with polling_cluster(a_source(repository, ref="live", interval_ns=Duration(20 * MILLISECOND))) as cluster:
             await until(lambda: cluster.stacks == {"shop"})
             await asyncio.to_thread(repository.git, "branch", "-D", "live")
             await until(lambda: cluster.reports[-1].error_code == "source.ref.missing")
             assert cluster.stacks == {"shop"}
-        finally:
-            sync_task.cancel()
-            await asyncio.gather(sync_task, return_exceptions=True)
 
     asyncio.run(main())
 

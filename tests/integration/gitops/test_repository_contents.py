@@ -13,15 +13,15 @@ import pytest
 
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
-from stackd.daemon.clock import SystemClock
 from stackd.daemon.roles.sources import MountedFileStore
 from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, GitMirror
 from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.remote import validate_remote
-from stackd.gitops.runner import SourceRunner
 from stackd.gitops.worktree import worktree
+from stackd.manager.sources.options import SyncOptions
 from stackd.spec.named_environment import NO_ENVIRONMENT
-from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file
+from tests.support.builders.sources import Repository, a_stack_file
+from tests.support.builders.synced_cluster import SyncedCluster, synced_cluster
 
 pytestmark = pytest.mark.needs("git")
 
@@ -43,19 +43,18 @@ def a_source(repository: Repository, mirrors: Path, path: str = "") -> GitSource
     return GitSource(where, home=mirrors / "infra", environment={})
 
 
-def synced(source: GitSource, *steps: Callable[[], object], approve_prune: bool = False) -> MemoryCluster:
-    """Sync the source initially and after each step, and return the resulting fake cluster."""
-    cluster = MemoryCluster()
-    runner = SourceRunner("infra", source, cluster, SystemClock())
+def synced(source: GitSource, *steps: Callable[[], object], approve_prune: bool = False) -> SyncedCluster:
+    """Sync the source initially and after each step, and return the resulting cluster."""
 
-    async def main() -> None:
-        await runner.sync_now()
-        for step in steps:
-            step()
-            await runner.sync_now(approve_prune=approve_prune)
+    async def main() -> SyncedCluster:
+        async with synced_cluster(source) as cluster:
+            await cluster.runner.sync_now()
+            for step in steps:
+                step()
+                await cluster.runner.sync_now(SyncOptions(approve_prune=approve_prune))
+        return cluster
 
-    asyncio.run(main())
-    return cluster
+    return asyncio.run(main())
 
 
 def four_stacks(repository: Repository) -> None:
@@ -77,7 +76,7 @@ def test_stack_is_kept_when_its_directory_becomes_a_symlink_within_the_repositor
 
     cluster = synced(a_source(repository, mirrors, "prod"), share)
     assert cluster.stacks == set("abcd")
-    assert cluster.files["b"] == "b/stack.yaml"
+    assert cluster.manager.view.stacks["b"].owner.file == "b/stack.yaml"
     assert not cluster.pruned[-1]
 
 

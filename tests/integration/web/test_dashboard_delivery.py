@@ -16,6 +16,7 @@ from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, Re
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.model import ENTRY_LABEL, Source
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.pending import progress_from_waits
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, Wait, WaitReason
 from stackd.manager.core.reply import accepted
 from stackd.spec.canary import CanarySettings
@@ -168,7 +169,7 @@ def test_sources_say_what_a_commit_waits_for(browser):
         Wait(stack="notes", reason=WaitReason.BUILD, build="tools/notes/1"),
     )
     deploy(cluster, "tools", TOOLS, {"grafana": [("web", a_spec("app:2"), settings(2, canary=CanarySettings()))]})
-    cluster.submit(ReportSource(name="tools", seen=OLD, waits=waits))
+    cluster.submit(ReportSource(name="tools", seen=OLD, progress=progress_from_waits(waits)))
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "Stacks")
         gates = "\n".join(browser.run(TEXTS % ".gate"))

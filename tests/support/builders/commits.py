@@ -12,11 +12,12 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportTasks
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, SkippedCommit, SourceKind
-from stackd.gitops.runner import SourceRunner
+from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.gitops.git import Commit
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.runner import SourceRunner
 from stackd.spec.load import LoadedStack
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ServiceSpec
@@ -33,7 +34,7 @@ class Repository:
         self.commit = SourceSnapshot(label="")
         self.settings = NO_SETTINGS
         self.error: StackdError | None = None
-        self.between: tuple[SkippedCommit, ...] = ()
+        self.between: tuple[Commit, ...] = ()
 
     async def follow(self) -> None:
         await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
@@ -54,10 +55,10 @@ class Repository:
             await self.poll()
 
     def _made(self, label: str, **content: Any) -> SourceSnapshot:
-        async def overtaken(_known: str) -> tuple[SkippedCommit, ...]:
+        async def overtaken(_known: str) -> tuple[Commit, ...]:
             return self.between
 
-        return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", skipped_commits=overtaken, **content)
+        return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", commits_since=overtaken, **content)
 
     def converged(self) -> bool:
         return all(row.finished_at for row in self.manager.view.revisions.values())

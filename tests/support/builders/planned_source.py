@@ -19,12 +19,13 @@ from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker
 from stackd.gitops.reader import StackReader
-from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import Preview
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.sources.promotion import PromotedCommits
+from stackd.manager.sources.runner import SourceRunner
 from stackd.spec.files import Packed
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.live_manager import at_once
@@ -72,7 +73,7 @@ class PlannedSource:
         return self._snapshot_of(self.branches[ref]).label
 
     async def sync(self, **options) -> None:
-        await self.runner().sync_now(**options)
+        await self.runner().sync_now(SyncOptions(**options))
 
     def deployer(self) -> SourceDeployer:
         return SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)

@@ -1,4 +1,4 @@
-"""Builders for GitOps sync tests: stack files, a small git repository, and an in-memory fake cluster."""
+"""Builders for GitOps sync tests: stack files, snapshots and a small git repository."""
 
 from __future__ import annotations
 
@@ -8,12 +8,6 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from stackd.base.errors import Problem
-from stackd.base.ids import RevisionId
-from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied, Rejected, ReportSource
-from stackd.engine.state.values import Wait
-from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
@@ -44,67 +38,6 @@ async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
     async with asyncio.timeout(seconds):
         while not condition():
             await asyncio.sleep(0.005)
-
-
-class MemoryCluster:
-    """A fake cluster for git sync tests that records deployments and status reports. If `refuse` is set, every deployment
-    returns that refusal.
-    """
-
-    def __init__(self) -> None:
-        self.stacks: set[str] = set()
-        self.files: dict[str, str] = {}
-        self.deployed: list[SourceSnapshot] = []
-        self.pruned: list[tuple[str, ...]] = []
-        self.reports: list[ReportSource] = []
-        self.refuse: Rejected | None = None
-        self.waits: tuple[Wait, ...] = ()
-        self.moved = False
-
-    def owned_stacks(self, source: str) -> dict[str, str]:
-        return {name: self.files[name] for name in self.stacks}
-
-    def has_moved(self, source: str) -> bool:
-        return self.moved
-
-    async def moved_stacks(self, source: str, snapshot: SourceSnapshot, missing: object) -> dict[str, str]:
-        return {}
-
-    async def with_images(self, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
-        return snapshot
-
-    async def deploy(
-        self,
-        source: str,
-        snapshot: SourceSnapshot,
-        prune: tuple[str, ...],
-        now: Instant,
-        *,
-        adopt: bool = False,
-        abandoned: object = (),
-        precondition: object = None,
-    ) -> DeployResult:
-        if self.refuse is not None:
-            return DeployResult(self.refuse, self.waits)
-        self.deployed.append(snapshot)
-        self.pruned.append(prune)
-        self.files |= {stack.spec.name: stack.file for stack in snapshot.stacks}
-        self.stacks = (self.stacks | snapshot.stack_names()) - set(prune)
-        return DeployResult(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
-
-    async def repair(self, source: str, precondition: object = None) -> None:
-        """Do nothing, because nobody changes this cluster by hand."""
-
-    async def refused_stacks(
-        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
-    ) -> dict[str, Problem]:
-        return {}
-
-    def last_seen(self, source: str) -> str:
-        return self.reports[-1].seen if self.reports else ""
-
-    async def report(self, report: ReportSource) -> None:
-        self.reports.append(report)
 
 
 class Repository:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections import defaultdict
 from types import SimpleNamespace
 
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.engine.admit.inputs import PutUser
-from stackd.gitops.runner import SourceRunner
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.commit_results import CommitHandlers
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.runner import SourceRunner
 from tests.explore import virtual_cli
 from tests.explore.world import Command
 from tests.support.builders.live_manager import ANN, at_once
@@ -27,11 +27,10 @@ class Team:
     async def start(self, manager, settings, options):
         self.manager, self.source = manager, await PlannedSource(manager).add(**options)
         deployer = SourceDeployer(manager.writer, manager.key, off_loop=at_once)
-        runners = defaultdict(lambda: SourceRunner("main", self.source, deployer, VirtualClock()))
+        runner = SourceRunner("main", self.source, deployer, VirtualClock())
 
         def sync_now(_name, insist, **_):
-            """Poll with a new runner after each resumption, as the daemon does."""
-            return runners[manager.view.sources["main"].resumed_at].sync_now(force=insist)
+            return runner.sync_now(SyncOptions(force=insist))
 
         manager.sources.sync_now = sync_now
         handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}

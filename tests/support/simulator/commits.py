@@ -19,20 +19,22 @@ from dataclasses import dataclass, field
 
 from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
-from stackd.engine.admit.commands.sources import SKIPPED_COMMITS_MAX
+from stackd.engine.admit.commands.source_reports import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.release_history import release_images
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState, SkippedCommit, SourceKind
+from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState, SourceKind
 from stackd.engine.state.view import View
+from stackd.gitops import git
 from stackd.gitops.reader import StackReader
-from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.runner import SourceRunner
 from stackd.manager.views.revisions import history
 from stackd.spec.files import DictFiles
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
@@ -243,7 +245,7 @@ class CommitSimulation:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key)
-                    await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=True)
+                    await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=True))
                 if commit.is_broken:
                     self._report(f"commit {commit.label} was accepted although it contains an invalid file")
                 self._expect(commit, commit.manual)
@@ -303,13 +305,13 @@ class CommitSimulation:
             author="Ann",
             subject=commit.subject,
             settings=found.settings,
-            skipped_commits=self._overtaken,
+            commits_since=self._overtaken,
         )
 
-    async def _overtaken(self, known: str) -> tuple[SkippedCommit, ...]:
+    async def _overtaken(self, known: str) -> tuple[git.Commit, ...]:
         labels = [commit.label for commit in self.commits]
         between = self.commits[labels.index(known) + 1 : -1]
-        return tuple(SkippedCommit(commit=one.label, subject=one.subject, newer=labels[-1]) for one in between)
+        return tuple(git.Commit(commit.label, "", commit.subject) for commit in between)
 
     async def changed(self) -> None:
         await asyncio.Event().wait()

@@ -9,8 +9,8 @@ from stackd.cli.checkout import DigestOnlyStore
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import read_settings
-from stackd.gitops.sync import decide, hidden_stacks
 from stackd.gitops.worktree import worktree
+from stackd.manager.deploy.removals import choose_removals, hidden_stacks
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.planned_source import app
 from tests.support.builders.sources import write
@@ -110,7 +110,7 @@ def test_stack_restricted_to_one_environment_is_pruned_normally_in_the_other_env
     found = read(tmp_path, files, "production")
     assert (found.problems, found.warnings, found.stack_names()) == ((), (), {"shop"})
     owned = {"shop": "shop/stack.yaml", "mail": next(iter(mail))}
-    assert (hidden_stacks(owned, found), decide(owned, found).prune) == ({}, ("mail",))
+    assert (hidden_stacks(owned, found), choose_removals(owned, found).prune) == ({}, ("mail",))
 
 
 def test_stack_skipped_for_errors_keeps_its_environment_suffix_and_is_not_pruned(tmp_path):

@@ -9,8 +9,8 @@ from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.patterns import matches
 from stackd.gitops.proposed_settings import propose_settings, settings_document
 from stackd.gitops.reader import StackReader
-from stackd.gitops.sync import decide, hidden_stacks
 from stackd.gitops.worktree import worktree
+from stackd.manager.deploy.removals import choose_removals, hidden_stacks
 from stackd.spec.yaml_writer import yaml_text
 from tests.support.builders.sources import write
 from tests.support.stack_files.repositories import LAYOUTS, STACK, stack
@@ -95,8 +95,8 @@ def test_git_source_without_a_stack_file_reports_that_it_found_none(tmp_path):
 )
 def test_skipped_stack_is_never_removed_even_if_its_file_moved(tmp_path, files, prune, held):
     found = read(tmp_path, {".stackd.yaml": "on_error: skip-stack\n", "a.yaml": STACK, **files})
-    decision = decide({"a": "a.yaml", "b": "b.yaml", "c": "c.yaml"}, found)
-    assert (decision.deploy, decision.prune, decision.held) == (True, prune, held)
+    decision = choose_removals({"a": "a.yaml", "b": "b.yaml", "c": "c.yaml"}, found)
+    assert (decision.prune, decision.held) == (prune, held)
 
 
 @pytest.mark.parametrize(

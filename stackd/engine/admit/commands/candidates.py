@@ -22,6 +22,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Source
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.revision_kind import RevisionKind
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.stack_promotion import (
     after_reading,
     as_changed,
@@ -76,7 +77,7 @@ def _deployed_ahead_of(view: View, upstream: Source, stacks: Set[str]) -> set[st
     status = view.source_statuses.get(upstream.name)
     if status is None:
         return set()
-    commits = {wait.commit for wait in status.waits if wait.build and wait.stack.removesuffix(upstream.suffix) in stacks}
+    commits = {wait.commit for wait in waits_of(status) if wait.build and wait.stack.removesuffix(upstream.suffix) in stacks}
     ahead: set[str] = set()
     for revision in view.revisions.values():
         if revision.source == upstream.name and revision.label in commits and revision.kind is RevisionKind.DEPLOYMENT:

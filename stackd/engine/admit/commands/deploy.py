@@ -21,6 +21,7 @@ from stackd.engine.admit.commands.legacy_releases import rolled_back_before
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews
 from stackd.engine.admit.commands.releases import read_outgoing
 from stackd.engine.admit.commands.services import existing_spec
+from stackd.engine.admit.commands.source_reports import expect_report
 from stackd.engine.admit.commands.sources import check_source_may_deploy, record_approval
 from stackd.engine.admit.commands.stack_objects import check_externals
 from stackd.engine.admit.commands.volumes import record_volume_locations
@@ -95,6 +96,8 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     freed = end_holds_of_commit(draft, given)
     applied = _deploy(draft, dirty, given, freed)
     record_approval(draft, given)
+    if applied.changed:
+        expect_report(draft, given.source)
     return applied
 
 

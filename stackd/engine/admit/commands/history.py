@@ -17,7 +17,7 @@ from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.stack_groups import groups_after_push, split_by_group
+from stackd.engine.state.stack_groups import split_by_group
 from stackd.engine.state.stack_promotion import candidates_of
 from stackd.engine.state.view import View
 
@@ -66,8 +66,7 @@ def _reverts_services(view: View, given: DeployRevision, changed: Set[str]) -> b
 def _groups_of(view: View, commit: DeployCommit, changed: Set[str]) -> tuple[tuple[str, ...], ...]:
     """Divide the stacks that a commit has changed into the groups in which they were promoted, or have waited."""
     source = view.sources.get(commit.source)
-    status = view.source_statuses.get(commit.source)
-    groups = groups_after_push(status.waits if status else (), changed - set(commit.waited), commit.label)
+    groups = dict.fromkeys(changed, commit.label) | dict(commit.groups)
     if source is not None and commit.promoted is not None:
         candidates = candidates_of(view, source.name).values()
         groups |= {row.stack + source.suffix: row.group for row in candidates if row.group}

@@ -1,5 +1,5 @@
 """Admission for GitOps sources, the git repositories and directories that stacks are synced from: adding, removing and
-suspending them, approving commits, and recording poll results.
+suspending them, and approving commits.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, Awaited, awaited_after_rollback
+from stackd.base.waiting import APPROVAL, Awaited, awaited_after_rollback
 from stackd.engine.admit.commands.candidates import forget_candidates
 from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.promotion import (
@@ -27,8 +27,6 @@ from stackd.engine.admit.inputs import (
     FreeStacks,
     PutSource,
     RemoveSource,
-    ReportNotifications,
-    ReportSource,
     SuspendSource,
 )
 from stackd.engine.admit.policy.host_policy import validate_allowlist
@@ -36,24 +34,21 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.declared_entries import declaration, managing_source
-from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import resumed, retrying, without_hold_of
 from stackd.engine.state.model import Source
+from stackd.engine.state.pending import with_approval
 from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.source_builds import builds_of
-from stackd.engine.state.stack_groups import groups_after_push
+from stackd.engine.state.source_progress import progress_of, waits_of, with_progress
 from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
     ApprovedContent,
-    NotificationSettings,
     SealedCredentials,
-    SkippedCommit,
     SourceKind,
     Suspension,
-    Wait,
     WaitReason,
 )
 from stackd.engine.state.view import View
@@ -70,9 +65,6 @@ withdrawn there.
 
 DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING, UNPROMOTED)
 """Refusal codes that defer a deployment and are not errors. The GitOps source retries at its next poll."""
-
-SKIPPED_COMMITS_MAX = 30
-"""Maximum number of skipped commits stored per git source. The list is rewritten with every poll result."""
 
 
 def put_source(draft: Draft, given: PutSource) -> Applied:
@@ -107,9 +99,8 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     )
     if source.manages_cluster:
         source = _as_managing(draft, source, before)
-    elif source.needs_approval and source.approval is None and (latest := latest_revision(draft, source.name)) is not None:
-        # The commit that is already deployed counts as approved.
-        approval = Approval(commit=latest.label, at=draft.now, principal=given.principal)
+    elif commit := _commit_needing_no_approval(draft, source, before):
+        approval = Approval(commit=commit, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
     if downgrade(source, draft.level) == before:
         return Applied(changed=False)
@@ -132,6 +123,20 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     what = "changed" if before is not None else "added"
     draft.event(f"source.{what}", given.source.name, f"syncing from {given.source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _commit_needing_no_approval(view: View, source: Source, before: Source | None) -> str:
+    """Return the commit that runs when a source begins to require approvals, or "" if a part of it isn't deployed."""
+    had_approvals = before is not None and before.needs_approval
+    if not source.needs_approval or had_approvals or source.approval is not None:
+        return ""
+    latest = latest_revision(view, source.name)
+    if latest is None or latest.left:
+        return ""
+    status = view.source_statuses.get(source.name)
+    if status is not None and status.seen == latest.label and waits_of(status):
+        return ""
+    return latest.label
 
 
 def _as_managing(view: View, source: Source, before: Source | None) -> Source:
@@ -240,7 +245,7 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     is_chosen = (was_chosen or not is_current) and given.commit in promotable_commits(draft, source, draft.now)
     if pending is not None and is_pending:
         check_may_skip(draft, source, pending)
-    elif not (source.needs_approval or is_chosen) and not (status is not None and status.waits):
+    elif not (source.needs_approval or is_chosen or waits_of(status)):
         hint = f"run `stackd source update {given.name} --approval manual` to require approvals"
         raise Refusal("source.automatic", f'source "{given.name}" needs no approval', hint)
     approval = Approval(
@@ -258,11 +263,12 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     draft.event("source.approved", source.name, f"commit {given.commit} approved for deployment", principal=given.principal)
     if status is not None and is_current:
         _record_approved_images(draft, source, status, given)
+        draft.put(with_progress(status, with_approval(progress_of(status))))
     return Applied(changed=True, version=draft.next_version)
 
 
 def _record_approved_images(draft: Draft, source: Source, status: SourceStatus, given: ApproveSource) -> None:
-    waiting = {wait.stack for wait in status.waits if wait.reason is WaitReason.APPROVAL}
+    waiting = {wait.stack for wait in waits_of(status) if wait.reason is WaitReason.APPROVAL}
     for build in builds_of(draft, source.name):
         if build.is_current and build.state is BuildState.BUILT and waiting & {"", build.stack}:
             message = f"image {build.images[-1].name} approved for deployment"
@@ -355,104 +361,3 @@ def _location_changed(before: Source, after: Source) -> bool:
 
 def _location(source: Source) -> tuple[object, ...]:
     return source.kind, source.location, source.ref, source.path, source.environment, source.suffix
-
-
-def report_source(draft: Draft, given: ReportSource) -> Applied:
-    """Record the result of polling a GitOps source. An unchanged result writes nothing."""
-    before = draft.source_statuses.get(given.name)
-    status = SourceStatus(
-        name=given.name,
-        at=before.at if before is not None else draft.now,
-        revision=given.revision or (before.revision if before is not None else given.revision),
-        seen=given.seen or (before.seen if before is not None else ""),
-        error=given.error,
-        error_code=given.error_code,
-        held_prune=given.held_prune,
-        warnings=given.warnings,
-        waits=_with_origins(given, before.waits if before is not None else (), draft.now),
-        outlets=given.outlets
-        if given.outlets is not None
-        else before.outlets
-        if before is not None
-        else NotificationSettings(),
-        told=before.told if before is not None else (),
-        untold=before.untold if before is not None else "",
-        skipped=given.skipped,
-        passed=_skipped_commits(draft, before.passed if before is not None else (), given),
-    )
-    source = draft.sources.get(given.name)
-    if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
-        draft.put(msgspec.structs.replace(source, moved=False))  # all its stacks exist at the new location or were pruned
-    status = msgspec.structs.replace(status, deferred=deferred_changes(before, status))
-    if downgrade(status, draft.level) == before:
-        return Applied(changed=source != draft.sources.get(given.name))
-    draft.put(msgspec.structs.replace(status, at=draft.now))
-    _emit_events(draft, before, status)
-    return Applied(changed=True)
-
-
-def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
-    """Record the notifications sent for a GitOps source, so that they are not sent again."""
-    status = draft.source_statuses.get(given.name)
-    if status is None or (status.told, status.untold) == (given.told, given.untold):
-        return Applied(changed=False)
-    draft.put(msgspec.structs.replace(status, told=given.told, untold=given.untold))
-    return Applied(changed=True)
-
-
-def _with_origins(given: ReportSource, earlier: tuple[Wait, ...], now: Instant) -> tuple[Wait, ...]:
-    """Return the reported waits, each with the time at which it began, the commit that brought its definition and its group."""
-    began = {(wait.stack, wait.reason): wait.since for wait in earlier}
-    commits = {(wait.stack, wait.definition): wait.commit for wait in earlier if wait.definition}
-    arrived = {wait.stack for wait in given.waits if (wait.stack, wait.definition) not in commits}
-    groups = groups_after_push(earlier, arrived, given.seen)
-    return tuple(
-        msgspec.structs.replace(
-            wait,
-            since=began.get((wait.stack, wait.reason), now),
-            commit=commits.get((wait.stack, wait.definition), given.seen),
-            group=groups[wait.stack],
-        )
-        for wait in given.waits
-    )
-
-
-def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:
-    """Return the updated list of a git source's commits that were not deployed, oldest first. A commit that was still waiting
-    when a newer one appeared is marked as superseded.
-    """
-    found = {one.commit: one for one in known}
-    deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
-    for one in given.passed:
-        if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
-            found[one.commit] = msgspec.structs.replace(one, at=found[one.commit].at if one.commit in found else view.now)
-    if not given.error and all(one.commit != given.seen for one in given.passed):
-        found.pop(given.seen, None)  # the commit has been deployed since
-    return tuple(
-        msgspec.structs.replace(one, newer=given.seen)
-        if given.seen not in ("", one.commit) and not (one.error or one.newer)
-        else one
-        for one in list(found.values())[-SKIPPED_COMMITS_MAX:]
-    )
-
-
-def _prune_approval_message(status: SourceStatus) -> str:
-    stacks = ", ".join(status.held_prune)
-    return LOSS_APPROVAL.describe(f"the removal of {stacks}", status.name)
-
-
-def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
-    had_error = before.error if before is not None else ""
-    if status.error and status.error != had_error:
-        draft.event("source.error", status.name, status.error)
-    elif had_error and not status.error:
-        draft.event("source.recovered", status.name, "the source is readable again")
-    known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
-    for wait in status.waits:
-        if (wait.stack, wait.reason) not in known:
-            draft.event(
-                "source.waits", status.name, f"{wait.stack or 'a commit'} is waiting for {wait.awaited}", stack=wait.stack
-            )
-    held = before.held_prune if before is not None else ()
-    if status.held_prune and status.held_prune != held:
-        draft.event("source.prune_held", status.name, _prune_approval_message(status))

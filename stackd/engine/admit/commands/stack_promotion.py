@@ -9,6 +9,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.candidates import Candidate, candidate_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.stack_promotion import candidates_of, obstacles, stack_offer, with_linked
 from stackd.engine.state.values import Approval, TrialState
 from stackd.engine.state.view import View
@@ -35,7 +36,7 @@ def approve_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
         raise Refusal(
             "source.stale", f"source {source.name} has moved to another commit", "review the new commit and approve it"
         )
-    waiting = {one.stack.removesuffix(source.suffix) for one in (status.waits if status else ())}
+    waiting = {one.stack.removesuffix(source.suffix) for one in waits_of(status)}
     pending = {name for name, row in rows.items() if row.group or row.hotfix or name in waiting}
     named = {name.removesuffix(source.suffix) for name in given.stacks}
     if idle := named - pending:

@@ -9,7 +9,8 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Wait
+from stackd.engine.state.pending import SyncProgress
+from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile
 
 
 class PutSource(Record):
@@ -63,7 +64,7 @@ class FreeStacks(Record):
 class ReportSource(Record):
     """Report of the result of polling a GitOps source. A report with an error changes nothing but the source's status.
 
-    `waits` lists the deployments that wait for an approval or a deployment window; the engine fills in their start times.
+    `progress` has the pending changes, or is None to keep them. The engine fills in when each wait began.
     `outlets` holds the notification settings, or None to keep them. `passed` lists the commits that were not deployed.
     """
 
@@ -74,7 +75,7 @@ class ReportSource(Record):
     error_code: str = ""
     held_prune: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    waits: tuple[Wait, ...] = ()
+    progress: SyncProgress | None = None
     outlets: NotificationSettings | None = None
     passed: tuple[SkippedCommit, ...] = ()
     skipped: tuple[SkippedFile, ...] = ()

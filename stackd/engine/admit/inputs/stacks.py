@@ -109,7 +109,7 @@ class DeployCommit(DeployRevision):
     - `promoted`: if its source takes stacks one by one, those that it takes now, without their suffix.
     - `concerns`: the stacks that it changes in other environments, if it may change none here.
     - `hotfix_by`: for a hotfix, the user who deploys it.
-    - `waited`: the stacks that were already waiting with these definitions, so that an earlier push has brought them.
+    - `groups`: the group of each stack whose definition an earlier push has brought. The others go with this commit.
     - `repeats`: for an empty commit, the rolled back commit that has the same files.
 
     Admission fills in the rest:
@@ -129,7 +129,7 @@ class DeployCommit(DeployRevision):
     promoted: tuple[str, ...] | None = None
     concerns: tuple[str, ...] = ()
     hotfix_by: Annotated[str, since(8)] = ""
-    waited: tuple[str, ...] = ()
+    groups: tuple[tuple[str, str], ...] = ()
     repeats: str = ""
     held: Annotated[tuple[str, ...], since(8)] = ()
     drifted: tuple[str, ...] = ()

@@ -68,7 +68,7 @@ class Source(Record, tag="source"):
     held_stacks: Annotated[tuple[StackHold, ...], since(RELEASES_LEVEL)] = ()
     approved_content: Annotated[ApprovedContent | None, since(8)] = None
     resumed_at: Annotated[Instant, since(RELEASES_LEVEL)] = Instant(0)
-    """The time of the last `source resume`. Its change makes the poller submit a commit that it has submitted before."""
+    """The time of the last `source resume`. It is part of `SyncProgress.basis`, so a change has the commit submitted again."""
     builder: Annotated[str, since(9)] = ""
     """The node that builds its images, as the admin has named it, since a cluster file may name one that joins later."""
 

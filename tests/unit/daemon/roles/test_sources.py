@@ -12,22 +12,21 @@ from stackd.api.control.sources import MAIN
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.base.time import SECOND, Duration, Instant
+from stackd.base.time import SECOND, Duration
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
-from stackd.daemon.roles.sources import HostLabelledOrigin, active_sources, create_origin, create_runner
-from stackd.engine.admit.inputs import Applied, PutSource, RaiseLevel, ReportSource, UpdateCluster
+from stackd.daemon.roles.sources import HostLabelledOrigin, SourceController, create_origin
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.controller import active_sources
 from stackd.security.keys import KEY_BYTES, RootKey
 from tests.support.builders.live_manager import LiveManager, play
-from tests.support.builders.sources import Repository, a_snapshot, a_stack_file
+from tests.support.builders.sources import Repository, a_stack_file
 
 ME = NodeId("me")
-NOW = Instant(1)
 
 
 def options(tmp_path: Path, **fields: Any) -> UpOptions:
@@ -84,7 +83,9 @@ def test_git_source_given_on_the_command_line_replaces_the_stored_one_only_once(
 def test_directory_of_stack_files_is_polled_only_by_the_manager_that_added_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
-        runner = create_runner(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
+        controller = SourceController(options(tmp_path), ME, manager.key, SystemClock())
+        controller.attach(manager.writer)
+        runner = controller.create_runner(other)
         with pytest.raises(StackdError) as refused:
             await runner.sync_now()
         assert refused.value.code == "source.elsewhere"
@@ -136,42 +137,3 @@ def test_git_sync_error_names_the_host_when_there_are_several_managers(place: st
         asyncio.run(HostLabelledOrigin(lambda: place, Unreachable()).snapshot())
     error = caught.value
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
-
-
-def test_stack_files_polled_from_git_or_a_directory_are_recorded_as_a_new_deployment() -> None:
-    async def story(manager: LiveManager) -> None:
-        proposals = SourceDeployer(manager.writer, manager.key)
-        reply, *_ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
-        assert isinstance(reply, Applied)
-        assert sorted(proposals.owned_stacks("main")) == ["blog", "shop"]
-        assert proposals.owned_stacks("another") == {}
-        revision = manager.view.revisions.get(reply.revision)
-        assert revision is not None
-        assert (revision.label, revision.source, str(revision.principal)) == ("abc", "main", "source:main")
-        again, *_ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
-        assert again == Applied(changed=False, revision=reply.revision)
-
-    play(story)
-
-
-def test_stack_is_removed_when_its_file_is_deleted_from_the_git_or_directory_source() -> None:
-    async def story(manager: LiveManager) -> None:
-        proposals = SourceDeployer(manager.writer, manager.key)
-        await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
-        await proposals.deploy("main", a_snapshot("shop", label="two"), ("blog",), NOW)
-        assert list(proposals.owned_stacks("main")) == ["shop"]
-        async with asyncio.timeout(60):
-            await manager.until(lambda: {service.stack for service in manager.view.services.values()} == {"shop"})
-
-    play(story)
-
-
-def test_error_from_polling_for_stack_files_is_stored_in_the_cluster_state() -> None:
-    async def story(manager: LiveManager) -> None:
-        proposals = SourceDeployer(manager.writer, manager.key)
-        await proposals.report(ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed"))
-        status = manager.view.source_statuses.get("main")
-        assert status is not None
-        assert (status.seen, status.error) == ("abc", "gone")
-
-    play(story)

@@ -11,11 +11,12 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.service import STATUS, VOLUMES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
-from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.runner import SourceRunner
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext
@@ -39,7 +40,7 @@ async def push(manager, *stacks, settings=NO_SETTINGS, **options):
     repository = Repository(manager)
     repository.commit = SourceSnapshot(label=f"commit{manager.view.version}", stacks=stacks, settings=settings)
     runner = SourceRunner("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
-    await runner.sync_now(**options)
+    await runner.sync_now(SyncOptions(**options))
     await manager.settle()
 
 

@@ -9,10 +9,11 @@ from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequ
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.daemon.roles.sources import active_sources
 from stackd.engine.admit.inputs import PutUser, ScaleService, SuspendSource
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.images.retention import retained_images
+from stackd.manager.sources.controller import active_sources
+from stackd.manager.sources.options import POLL
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
 from tests.unit.manager.auth.test_stack_limits import CI, DENIED
@@ -150,7 +151,7 @@ def test_limited_user_rolls_back_and_sees_only_its_own_stack():
     play(story)
 
 
-def test_poller_leaves_a_commit_with_a_held_new_stack_alone_and_restarts_only_on_resume():
+def test_poller_leaves_a_commit_with_a_held_new_stack_alone_and_keeps_its_configuration():
     async def story(manager):
         repository = await three_commits(manager)
         added, polled, runner = manager.view.sources.get("main"), active_sources(manager.view), repository.runner()
@@ -159,10 +160,10 @@ def test_poller_leaves_a_commit_with_a_held_new_stack_alone_and_restarts_only_on
         await repository.push("readme11", shop="v2", blog="b2", wiki="w1")
         await runner.sync_now()
         await manager.submit(ScaleService(name="shop_web", replicas=7, principal=SYSTEM, override=True))
-        await runner.sync_now(force=False)
+        await runner.sync_now(POLL)
         assert (manager.view.service_named("shop_web").override, active_sources(manager.view)) == (True, polled)
         await manager.submit(SuspendSource(name="main", principal=SYSTEM, resume=True))
-        assert active_sources(manager.view) != polled
+        assert active_sources(manager.view) == polled
         assert manager.view.sources.get("main").configuration == added
 
     play(story)

@@ -71,7 +71,6 @@ class Project:
     def __init__(self, manager):
         self.manager = manager
         self.sources = {}
-        self._runners = {}
         manager.sources.sync_now = self._sync_now
 
     async def start(self, files=None, **options):
@@ -99,11 +98,7 @@ class Project:
         await self.manager.writer.execute(command)
 
     async def _sync_now(self, name, insist=False, **_):
-        """Poll with a new runner after each change of the source, as the daemon does."""
-        row = replace(self.view.sources[name], hold=None, held_stacks=(), approved_content=None)
-        if name not in self._runners or self._runners[name][0] != row:
-            self._runners[name] = row, self.sources[name].runner()
-        await self._runners[name][1].sync_now(force=insist)
+        await self.sources[name].sync(force=insist)
 
     async def poll(self, seconds=60):
         for name in self.sources:

@@ -17,7 +17,9 @@ from stackd.engine.admit import inputs
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role, UserRole
+from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.options import SyncOptions
 from stackd.security.tokens import JoinSecrets
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, entries_in
 from stackd.spec.cluster_file.schema import cluster_schema_text
@@ -294,7 +296,9 @@ def test_a_revocation_while_a_commit_is_being_prepared_is_not_undone():
         await cluster.declare("users: {ann: {role: admin}}")
         await cluster.run(inputs.PutUser, name="ann", role=UserRole.VIEWER)
         deployer = SourceDeployer(cluster.manager.writer, cluster.manager.key, off_loop=at_once)
-        drafted = await deployer.draft("cluster", await cluster.snapshot(), (), cluster.view.now)
+        drafted = (
+            await deployer.decide(SourceCommit("cluster", await cluster.snapshot()), SyncOptions(), cluster.view.now)
+        ).outcome
         await cluster.run(inputs.RemoveUser, name="ann")
         assert (await cluster.manager.writer.submit(drafted.command)).code == "plan.stale"
 

@@ -11,6 +11,7 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.values import SYSTEM
 from stackd.gitops.reader import StackReader
 from stackd.gitops.worktree import worktree
+from stackd.manager.sources.options import POLL
 from stackd.manager.views.stacks import stack_view
 from stackd.spec.stack import NetworkSpec
 from tests.support.builders.commits import Repository
@@ -97,9 +98,9 @@ def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_
             await push(repository, tmp_path, "one", files)
         runner = repository.runner()
         with pytest.raises(StackdError, match="proxy"):
-            await runner.sync_now(force=False)
+            await runner.sync_now(POLL)
         await manager.submit(CreateNetwork(spec=NetworkSpec(name="proxy"), principal=SYSTEM))
-        await runner.sync_now(force=False)
+        await runner.sync_now(POLL)
         assert repository.images() == {"a_app": "a:1", "b_app": "b:1"}
 
     play(story)

@@ -13,7 +13,8 @@ from stackd.base.errors import Position, Problem
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
-from stackd.engine.state.values import SYSTEM, SkippedCommit
+from stackd.engine.state.values import SYSTEM
+from stackd.gitops.git import Commit
 from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
 from stackd.spec.key_positions import KeyPosition
@@ -117,7 +118,7 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         await manager.submit(PutSource(source=needy, principal=SYSTEM, with_credentials=True))
         assert (await manager.calls.call(STATUS, Empty(), ANN)).sources[0].awaits == "", "approving it would change nothing"
         await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
-        repository.between = (SkippedCommit(commit="cccc3333", author="Bob", subject="half of it", newer="dddd4444"),)
+        repository.between = (Commit("cccc3333", "Bob", "half of it"),)
         repository.settings = SourceSettings(stacks={"shop": DeployRules(needs_approval=True)})
         await repository.push("dddd4444", shop="v2")
         repository.between = ()

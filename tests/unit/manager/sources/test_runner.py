@@ -6,15 +6,19 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from stackd.base.errors import NotFound, Position, Problem, Refused, StackdError
-from stackd.base.time import MINUTE, after
-from stackd.daemon.clock import SystemClock
-from stackd.engine.admit.commands.sources import UNAPPROVED
-from stackd.engine.admit.inputs import Rejected, Violation
-from stackd.engine.state.values import SkippedCommit, Wait, WaitReason
-from stackd.gitops.runner import SourceRunner, SourceRunners
+from stackd.base.errors import Position, Problem, Refused, StackdError
+from stackd.engine.admit.inputs import RemoveStack, UpdateCluster
+from stackd.engine.state.values import SYSTEM, WaitReason
+from stackd.gitops.git import Commit
+from stackd.gitops.reader import StackReader
+from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
-from tests.support.builders.sources import MemoryCluster, a_snapshot, until
+from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.runner import SourceRunner
+from tests.support.builders.gated_source import OPENS_SECONDS, window_setting
+from tests.support.builders.planned_source import text_tree
+from tests.support.builders.sources import a_loaded_stack, a_snapshot, a_stack_file, until
+from tests.support.builders.synced_cluster import SyncedCluster, polling_cluster
 from tests.support.simulator.loop import VirtualClock, run
 
 
@@ -45,22 +49,16 @@ class ScriptedProvider:
         self.closed = True
 
 
-Scenario = Callable[[ScriptedProvider, MemoryCluster, SourceRunner], Awaitable[None]]
+Scenario = Callable[[ScriptedProvider, SyncedCluster, SourceRunner], Awaitable[None]]
 
 
-def run_scenario(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedProvider, MemoryCluster]:
+def run_scenario(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedProvider, SyncedCluster]:
     """Run the scenario in virtual time while a runner syncs `content`."""
 
-    async def main() -> tuple[ScriptedProvider, MemoryCluster]:
-        provider, cluster = ScriptedProvider(content), MemoryCluster()
-        runner = SourceRunner("infra", provider, cluster, VirtualClock())
-        sync_task = asyncio.create_task(runner.run())
-        try:
-            await until(lambda: bool(cluster.reports))
-            await scenario(provider, cluster, runner)
-        finally:
-            sync_task.cancel()
-            await asyncio.gather(sync_task, return_exceptions=True)
+    async def main() -> tuple[ScriptedProvider, SyncedCluster]:
+        provider = ScriptedProvider(content)
+        async with polling_cluster(provider) as cluster:
+            await scenario(provider, cluster, cluster.runner)
         assert provider.closed
         return provider, cluster
 
@@ -86,16 +84,18 @@ def broken() -> SourceSnapshot:
 
 
 def test_sync_loop_deploys_a_gitops_source_and_reports_its_status() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         assert [snapshot.label for snapshot in cluster.deployed] == ["one"]
         report = cluster.reports[-1]
-        assert (report.name, report.seen, report.revision, report.error) == ("infra", "one", "r1", "")
+        assert (report.name, report.seen, report.error) == ("infra", "one", "")
+        revision = cluster.manager.view.revisions[report.revision]
+        assert (revision.label, revision.source, str(revision.principal)) == ("one", "infra", "source:infra")
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         assert len(cluster.deployed) == 1
         assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
         await poll_again(provider, a_snapshot("a"))
@@ -106,7 +106,7 @@ def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
 
 
 def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await poll_again(provider)
         await poll_again(provider, a_snapshot("a"))
         assert (len(cluster.deployed), len(cluster.reports)) == (1, 1)
@@ -115,7 +115,7 @@ def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
 
 
 def test_git_sync_error_includes_the_commit_id() -> None:
-    async def scenario(_origin: ScriptedProvider, cluster: MemoryCluster, _runner: SourceRunner) -> None:
+    async def scenario(_origin: ScriptedProvider, cluster: SyncedCluster, _runner: SourceRunner) -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
     run_scenario(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
@@ -129,13 +129,11 @@ def test_git_sync_reports_a_long_outage_once_then_deploys_the_newest_commit() ->
             await asyncio.sleep(30)
 
     async def main() -> None:
-        provider, cluster = Looked(a_snapshot("a")), MemoryCluster()
-        sync_task = asyncio.create_task(SourceRunner("infra", provider, cluster, VirtualClock()).run())
-        for content, seconds in ((a_snapshot("a"), 60), (away, 3600), (a_snapshot("a", "b", label="two"), 60)):
-            provider.content = content
-            await asyncio.sleep(seconds)
-        sync_task.cancel()
-        await asyncio.gather(sync_task, return_exceptions=True)
+        provider = Looked(a_snapshot("a"))
+        async with polling_cluster(provider) as cluster:
+            for content, seconds in ((a_snapshot("a"), 60), (away, 3600), (a_snapshot("a", "b", label="two"), 60)):
+                provider.content = content
+                await asyncio.sleep(seconds)
         assert provider.polls > 120
         assert [(report.seen, report.error_code) for report in cluster.reports] == [
             ("one", ""),
@@ -148,28 +146,29 @@ def test_git_sync_reports_a_long_outage_once_then_deploys_the_newest_commit() ->
 
 
 def test_git_sync_reports_skipped_rejected_and_deferred_commits() -> None:
-    between = (SkippedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
+    between = (Commit("two", "Ann", "typo"),)
     asked: list[str] = []
 
-    async def overtaken(known: str) -> tuple[SkippedCommit, ...]:
+    async def overtaken(known: str) -> tuple[Commit, ...]:
         asked.append(known)
         return between
 
     def commit(content: SourceSnapshot, label: str) -> SourceSnapshot:
-        return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", skipped_commits=overtaken)
+        return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", commits_since=overtaken)
 
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, _runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, _runner: SourceRunner) -> None:
         assert (cluster.reports[0].passed, asked) == ((), [])
         await poll_again(provider, commit(broken(), "three"))
         assert asked == ["one"]
         *others, refused = cluster.reports[-1].passed
-        assert tuple(others) == between
+        assert [(other.commit, other.subject, other.newer) for other in others] == [("two", "typo", "three")]
         assert (refused.commit, refused.author, refused.subject) == ("three", "Ann", "make three")
         assert refused.error.startswith('web.yaml:3:5: unknown key "imaeg"')
 
-        cluster.refuse, cluster.waits = Rejected(code=UNAPPROVED, message=""), (Wait(stack="", reason=WaitReason.APPROVAL),)
-        await poll_again(provider, commit(a_snapshot("a"), "four"))
-        assert [(one.commit, one.error) for one in cluster.reports[-1].passed] == [("two", ""), ("four", "")]
+        gated = dataclasses.replace(a_snapshot("a", "b"), settings=read_settings(b"approval: manual"))
+        await poll_again(provider, commit(gated, "four"))
+        passed = {entry.commit: bool(entry.error) for entry in cluster.reports[-1].passed}
+        assert passed == {"two": False, "three": True, "four": False}
         reports = len(cluster.reports)
         await poll_again(provider)
         assert len(cluster.reports) == reports, "an unchanged status is reported only once"
@@ -179,18 +178,17 @@ def test_git_sync_reports_skipped_rejected_and_deferred_commits() -> None:
 
 
 def test_gitops_sync_updates_the_poll_time_even_if_nothing_changed() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         first = runner.polled_at
         await poll_again(provider)
         assert runner.polled_at > first > 0
-        assert SourceRunners([runner]).last_polls() == {"infra": runner.polled_at}
         assert len(cluster.reports) == 1
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await poll_again(provider, broken())
         await poll_again(provider, broken())
         assert len(cluster.reports) == 2
@@ -198,14 +196,14 @@ def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_onc
         assert cluster.reports[1].error == ('web.yaml:3:5: unknown key "imaeg" (and 1 more) (did you mean "image"?)')
         await poll_again(provider, a_snapshot("a"))
         assert (cluster.reports[2].error, cluster.reports[2].seen) == ("", "one")
-        assert len(cluster.deployed) == 1
+        assert len(cluster.manager.view.revisions) == 1
         assert cluster.stacks == {"a"}
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await poll_again(provider, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.pruned == [()]
@@ -215,7 +213,7 @@ def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
 
 
 def test_gitops_sync_prunes_a_stack_removed_from_the_source() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await poll_again(provider, a_snapshot("a", label="two"))
         assert cluster.stacks == {"a"}
         assert cluster.pruned == [(), ("b",)]
@@ -224,13 +222,13 @@ def test_gitops_sync_prunes_a_stack_removed_from_the_source() -> None:
 
 
 def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_approved() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await poll_again(provider, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.reports[-1].held_prune == ("a", "b")
         await runner.sync_now()
         assert cluster.stacks == {"a", "b"}
-        await runner.sync_now(approve_prune=True)
+        await runner.sync_now(SyncOptions(approve_prune=True))
         assert cluster.stacks == set()
         assert cluster.reports[-1].held_prune == ()
 
@@ -238,8 +236,8 @@ def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_app
 
 
 def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        cluster.stacks.discard("a")
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
+        await cluster.writer.execute(RemoveStack(name="a", principal=SYSTEM, override=True))
         await poll_again(provider)
         assert cluster.stacks == {"a", "b"}
 
@@ -247,13 +245,13 @@ def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
 
 
 def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        cluster.refuse = Rejected(code="deploy.owner", message="somebody else owns it")
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
+        await cluster.manager.apply(a_loaded_stack("b").spec)
         await poll_again(provider, a_snapshot("a", "b", label="two"))
         assert cluster.reports[-1].error_code == "deploy.owner"
         with pytest.raises(Refused):
             await runner.sync_now()
-        cluster.refuse = None
+        await cluster.writer.execute(RemoveStack(name="b", principal=SYSTEM))
         await poll_again(provider)
         assert (cluster.reports[-1].error, cluster.stacks) == ("", {"a", "b"})
 
@@ -261,12 +259,12 @@ def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
 
 
 def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        found = Violation(code="policy.path", message="a_web is too much", hint="ask", stack="a", key="services.web.image")
-        cluster.refuse = Rejected(code=found.code, message=found.message, hint=found.hint, violations=(found, found))
-        await poll_again(provider, a_snapshot("a", "b", label="two"))
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
+        await cluster.writer.execute(UpdateCluster(principal=SYSTEM, disallow=("host",)))
+        files = text_tree({"a.yaml": a_stack_file(extra="    volumes: [/srv/a:/a]\n")})
+        await poll_again(provider, StackReader({}).read(files, "ops").snapshot("two"))
         assert cluster.reports[-1].error_code == "policy.path"
-        assert cluster.reports[-1].error == "a.yaml:3:12: a_web is too much (and 1 more) (ask)"
+        assert cluster.reports[-1].error.startswith("a.yaml:4:")
         with pytest.raises(Refused):
             await runner.sync_now()
 
@@ -274,7 +272,7 @@ def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None
 
 
 def test_manual_sync_redeploys_even_if_the_stack_files_are_unchanged() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         await runner.sync_now()
         assert [snapshot.label for snapshot in cluster.deployed] == ["one", "one"]
 
@@ -282,7 +280,7 @@ def test_manual_sync_redeploys_even_if_the_stack_files_are_unchanged() -> None:
 
 
 def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
         assert cluster.reports[-1].error_code == "source.failed"
         await poll_again(provider, a_snapshot("a"))
         assert cluster.stacks == {"a"}
@@ -290,41 +288,19 @@ def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> No
     run_scenario(ValueError("a bug"), scenario)
 
 
-def test_all_gitops_sources_are_synced_until_stopped() -> None:
-    async def main() -> None:
-        providers, cluster = [ScriptedProvider(a_snapshot("a")), ScriptedProvider(a_snapshot("b"))], MemoryCluster()
-        sources = SourceRunners(
-            [SourceRunner(f"s{number}", provider, cluster, SystemClock()) for number, provider in enumerate(providers)]
-        )
-        running = asyncio.create_task(sources.run())
-        await until(lambda: len(cluster.reports) == 2)
-        await sources.sync_now("s1", approve_prune=False)
-        await sources.sync_now("", approve_prune=False)
-        assert [provider.polls for provider in providers] == [2, 3]
-        with pytest.raises(NotFound):
-            await sources.sync_now("s2", approve_prune=False)
-        await sources.stop()
-        assert all(provider.closed for provider in providers)
-        await running
-
-    asyncio.run(main())
-
-
 def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        opens = after(VirtualClock().now(), MINUTE)
-        cluster.waits = (Wait(stack="a", reason=WaitReason.WINDOW, until=opens),)
-        await poll_again(provider, a_snapshot("a", label="two"))
-        assert cluster.reports[-1].waits == cluster.waits
-        cluster.refuse = Rejected(code="deploy.owner", message="it belongs to somebody else")
-        await asyncio.sleep(60)
-        assert cluster.reports[-1].error
-        assert VirtualClock().now() >= opens
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
+        await cluster.manager.apply(a_loaded_stack("b").spec)
+        settings = read_settings(window_setting(VirtualClock().now()).encode())
+        await poll_again(provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=settings))
+        assert [(wait.stack, wait.reason) for wait in cluster.reports[-1].waits] == [("b", WaitReason.WINDOW)]
+        await asyncio.sleep(OPENS_SECONDS)
+        assert cluster.reports[-1].error_code == "deploy.owner"
         polls = provider.polls
         await asyncio.sleep(3600)
         assert provider.polls == polls, "a failed deploy is retried at the usual interval"
-        cluster.refuse, cluster.waits = None, ()
+        await cluster.writer.execute(RemoveStack(name="b", principal=SYSTEM))
         await poll_again(provider)
-        assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two", "two"], ())
+        assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two"], ())
 
     run_scenario(a_snapshot("a"), scenario)

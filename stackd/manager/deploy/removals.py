@@ -1,5 +1,4 @@
-"""Decides which stacks of a GitOps repository or directory to deploy, which to prune, and which removals need approval. Does no
-I/O.
+"""Decides which stacks that are gone from a source are pruned, and which removals need approval. No I/O.
 
 Pruning follows the safety rules in docs/guides/deploy-from-git.md. Nothing is removed if a stack file could not be loaded.
 Approval is required if no stacks are left in the repository, if the configured location changed, or if more than half of its
@@ -10,7 +9,7 @@ newest version of the files wins: it does not wait for an older rollout to finis
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
@@ -21,14 +20,9 @@ from stackd.gitops.snapshot import SourceSnapshot
 
 
 @dataclass(frozen=True, slots=True)
-class SyncDecision:
-    """The actions to take after reading a GitOps repository or directory. `deploy` is False if there is nothing to submit to
-    the cluster, and `prune` lists the stacks to remove.
+class Removals:
+    """The stacks to `prune`, and those whose removal is `held` until a user approves it, with the `reason`."""
 
-    `held` lists the stacks whose removal needs approval, and `reason` explains why to the user.
-    """
-
-    deploy: bool
     prune: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
     reason: str = ""
@@ -78,32 +72,26 @@ def move_warning(stack: str, source: str) -> Problem:
     return Problem("source.stack.moved", message, hint=f"run `stackd sync {source} --adopt`", severity="warning")
 
 
-def decide(
-    owned: Mapping[str, str], snapshot: SourceSnapshot, *, approve_prune: bool = False, has_moved: bool = False
-) -> SyncDecision:
-    """Decide whether to deploy the stacks just read from a repository or directory (`snapshot`), and which of the stacks that
-    are gone from it may be removed.
+def choose_removals(
+    owned: Mapping[str, str], snapshot: SourceSnapshot, *, approved: Container[str] = (), has_moved: bool = False
+) -> Removals:
+    """Decide which of the stacks that `snapshot` lacks may be removed. A user has `approved` the removal of some.
 
-    `owned` maps the stacks deployed from it earlier to their files. `has_moved` means that its configured location has changed
-    since.
+    `owned` maps the source's deployed stacks to their files. `has_moved` means that its location has changed since.
     """
     if snapshot.problems:
-        return SyncDecision(deploy=False)
-    settings, now = snapshot.settings, snapshot.stack_names()
-    kept = snapshot.kept_stacks(owned)
-    removed = tuple(sorted(owned.keys() - now - kept))
-    if approve_prune:
-        return SyncDecision(deploy=bool(now or removed), prune=removed)
-    if removed and (unknown := [one for one in snapshot.broken if one.is_guess and one.file not in owned.values()]):
-        return SyncDecision(
-            deploy=bool(now), held=removed, reason=f"{unknown[0].file} can't be parsed and may define the missing stacks"
-        )
-    if reason := reason_to_hold(len(removed), len(owned), len(now | kept), has_moved, settings.prune_limit):
-        return SyncDecision(deploy=bool(now), held=removed, reason=reason)
-    held = tuple(name for name in removed if not settings.rules_for(name, owned[name]).prunes)
-    prune = tuple(name for name in removed if name not in held)
-    reason = "the source's settings require approval to prune" if held else ""
-    return SyncDecision(deploy=bool(now or prune), prune=prune, held=held, reason=reason)
+        return Removals()
+    settings = snapshot.settings
+    staying = snapshot.stack_names() | snapshot.kept_stacks(owned)
+    removed = sorted(owned.keys() - staying)
+    held = [name for name in removed if name not in approved]
+    if unknown := [stack for stack in snapshot.broken if stack.is_guess and stack.file not in owned.values()]:
+        reason = f"{unknown[0].file} can't be parsed and may define the missing stacks"
+    elif not (reason := reason_to_hold(len(removed), len(owned), len(staying), has_moved, settings.prune_limit)):
+        held = [name for name in held if not settings.rules_for(name, owned[name]).prunes]
+        reason = "the source's settings require approval to prune"
+    prune = tuple(sorted(set(removed).difference(held)))
+    return Removals(prune, tuple(held), reason if held else "")
 
 
 def reason_to_hold(removed: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:

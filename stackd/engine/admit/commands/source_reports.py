@@ -1,0 +1,131 @@
+"""Admission of what the polls of sources have found, and of the notifications that were sent for them."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.base.levels import FEATURE_LEVEL, downgrade
+from stackd.base.waiting import LOSS_APPROVAL
+from stackd.engine.admit.inputs import (
+    Applied,
+    ReportNotifications,
+    ReportSource,
+)
+from stackd.engine.state.deferred_changes import deferred_changes
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Source
+from stackd.engine.state.pending import merge_progress
+from stackd.engine.state.source_progress import progress_of, with_progress
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import (
+    SkippedCommit,
+)
+from stackd.engine.state.view import View
+
+SKIPPED_COMMITS_MAX = 30
+"""Maximum number of skipped commits stored per git source. The list is rewritten with every poll result."""
+
+
+def report_source(draft: Draft, given: ReportSource) -> Applied:
+    """Record the result of polling a GitOps source. An unchanged result writes nothing."""
+    if not is_news(draft, given):
+        return Applied(changed=False)
+    if (source := draft.sources.get(given.name)) is not None and _ends_move(source, given):
+        draft.put(msgspec.structs.replace(source, moved=False))
+    before = draft.source_statuses.get(given.name)
+    status = _status_after(draft, given)
+    draft.put(msgspec.structs.replace(status, at=draft.now))
+    _emit_events(draft, before, status)
+    return Applied(changed=True)
+
+
+def is_news(view: View, given: ReportSource) -> bool:
+    """Return True if recording a report would change anything."""
+    if (source := view.sources.get(given.name)) is not None and _ends_move(source, given):
+        return True
+    status = _status_after(view, given)
+    level = view.cluster.feature_level if view.cluster is not None else 1
+    if level < FEATURE_LEVEL:
+        status = downgrade(status, level)
+    return status != view.source_statuses.get(given.name)
+
+
+def expect_report(draft: Draft, source: str) -> None:
+    """Make the polls of a source that has just deployed decide afresh, in case the leader fails before it reports."""
+    status = draft.source_statuses.get(source)
+    if status is not None and status.progress is not None:
+        draft.put(msgspec.structs.replace(status, progress=msgspec.structs.replace(status.progress, basis="")))
+
+
+def _ends_move(source: Source, given: ReportSource) -> bool:
+    """Return True once all stacks of a moved source exist at the new location or were pruned."""
+    return source.moved and bool(given.revision) and not (given.error or given.held_prune)
+
+
+def _status_after(view: View, given: ReportSource) -> SourceStatus:
+    before = view.source_statuses.get(given.name) or SourceStatus(name=given.name, at=view.now)
+    status = msgspec.structs.replace(
+        before,
+        revision=given.revision or before.revision,
+        seen=given.seen or before.seen,
+        error=given.error,
+        error_code=given.error_code,
+        held_prune=given.held_prune,
+        warnings=given.warnings,
+        outlets=given.outlets or before.outlets,
+        skipped=given.skipped,
+        passed=_skipped_commits(view, before.passed, given),
+    )
+    if given.progress is not None:
+        status = with_progress(status, merge_progress(given.progress, progress_of(before), view.now))
+    return msgspec.structs.replace(status, deferred=deferred_changes(before, status))
+
+
+def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
+    """Record the notifications sent for a GitOps source, so that they are not sent again."""
+    status = draft.source_statuses.get(given.name)
+    if status is None or (status.told, status.untold) == (given.told, given.untold):
+        return Applied(changed=False)
+    draft.put(msgspec.structs.replace(status, told=given.told, untold=given.untold))
+    return Applied(changed=True)
+
+
+def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:
+    """Return the updated list of a git source's commits that were not deployed, oldest first. A commit that was still waiting
+    when a newer one appeared is marked as superseded.
+    """
+    found = {one.commit: one for one in known}
+    deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
+    for one in given.passed:
+        if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
+            found[one.commit] = msgspec.structs.replace(one, at=found[one.commit].at if one.commit in found else view.now)
+    if not given.error and all(one.commit != given.seen for one in given.passed):
+        found.pop(given.seen, None)  # the commit has been deployed since
+    return tuple(
+        msgspec.structs.replace(one, newer=given.seen)
+        if given.seen not in ("", one.commit) and not (one.error or one.newer)
+        else one
+        for one in list(found.values())[-SKIPPED_COMMITS_MAX:]
+    )
+
+
+def _prune_approval_message(status: SourceStatus) -> str:
+    stacks = ", ".join(status.held_prune)
+    return LOSS_APPROVAL.describe(f"the removal of {stacks}", status.name)
+
+
+def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
+    had_error = before.error if before is not None else ""
+    if status.error and status.error != had_error:
+        draft.event("source.error", status.name, status.error)
+    elif had_error and not status.error:
+        draft.event("source.recovered", status.name, "the source is readable again")
+    known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
+    for wait in status.waits:
+        if (wait.stack, wait.reason) not in known:
+            draft.event(
+                "source.waits", status.name, f"{wait.stack or 'a commit'} is waiting for {wait.awaited}", stack=wait.stack
+            )
+    held = before.held_prune if before is not None else ()
+    if status.held_prune and status.held_prune != held:
+        draft.event("source.prune_held", status.name, _prune_approval_message(status))

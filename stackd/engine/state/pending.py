@@ -1,0 +1,125 @@
+"""The changes that a source has read but not deployed, with all that was decided about them (design/043). No I/O.
+
+A change ends when it is deployed, replaced or withdrawn. An error or an outage ends none. The waits that clients and older
+managers read are derived from these records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.values import Wait, WaitReason
+
+PENDING_LEVEL = 10
+"""Minimum feature level for storing pending changes. Below it, only their waits are stored."""
+
+WHOLE_COMMIT = ""
+"""Stands in place of a stack's name for the commit as a whole, and for its cluster file."""
+
+
+class Consent(Record):
+    """What a user has allowed for one change with the options of `stackd sync`.
+
+    `prunes` accepts the removal of the stack, or what its constraints or the cluster file take away.
+    """
+
+    prunes: bool = False
+    adopts: bool = False
+    takes_volumes: bool = False
+    abandoned: tuple[str, ...] = ()
+
+
+NO_CONSENT = Consent()
+
+
+class PendingChange(Record):
+    """A definition or the removal of a stack that is not deployed yet.
+
+    - `definition`: the digest of the stack as it was read. A build doesn't change it.
+    - `commit`: the commit that brought the definition.
+    - `group`: the same for the stacks that go together (`stack_groups`), or "" if it goes with the commit that deploys it.
+    - `approved`: the digest that the stack had, with its built images, when a user approved it.
+    - `gates`: what it was last found to wait for.
+    - `is_interrupted`: the newest commit didn't reach these gates, for example because it has an error.
+    """
+
+    stack: str
+    definition: str
+    commit: str
+    group: str = ""
+    approved: str = ""
+    consent: Consent = NO_CONSENT
+    gates: tuple[Wait, ...] = ()
+    is_interrupted: bool = False
+
+
+class SyncProgress(Record):
+    """All that a poll knows about earlier ones.
+
+    `basis` is a digest of the commit and the settings that were last carried out as far as the gates allow, or "".
+    """
+
+    pending: tuple[PendingChange, ...] = ()
+    basis: str = ""
+
+    def waits(self, newest_commit: str) -> tuple[Wait, ...]:
+        """Return what the changes of the newest commit wait for."""
+        waits = []
+        for change in self.pending:
+            if not change.is_interrupted:
+                waits += [_wait_at(gate, change, newest_commit) for gate in change.gates]
+        return tuple(waits)
+
+    def interrupted(self) -> SyncProgress:
+        """Return the progress after a commit that has reached no gate."""
+        return SyncProgress(pending=tuple(replace(change, is_interrupted=True) for change in self.pending))
+
+
+def _wait_at(gate: Wait, change: PendingChange, newest_commit: str) -> Wait:
+    if not gate.definition:  # the whole commit waits there
+        return replace(gate, commit=newest_commit, group=change.group or newest_commit)
+    return replace(gate, commit=change.commit, group=change.group, is_approved=gate.definition == change.approved)
+
+
+def progress_from_waits(waits: Iterable[Wait]) -> SyncProgress:
+    """Recover the pending changes from waits that were stored below PENDING_LEVEL."""
+    changes: dict[str, PendingChange] = {}
+    for wait in waits:
+        group = wait.group or wait.commit  # below feature level 9, only the commit is stored
+        change = changes.get(wait.stack) or PendingChange(
+            stack=wait.stack,
+            definition=wait.definition,
+            commit=wait.commit,
+            group=group,
+            approved=wait.definition if wait.is_approved else "",
+        )
+        changes[wait.stack] = replace(change, gates=(*change.gates, replace(wait, commit="", group="", is_approved=False)))
+    return SyncProgress(pending=tuple(changes.values()))
+
+
+def with_approval(progress: SyncProgress) -> SyncProgress:
+    """Approve the definitions that are shown as waiting for approval."""
+    pending = []
+    for change in progress.pending:
+        shown = [gate.definition for gate in change.gates if gate.reason is WaitReason.APPROVAL]
+        if shown and not change.is_interrupted:
+            change = replace(change, approved=shown[0])
+        pending.append(change)
+    return replace(progress, pending=tuple(pending))
+
+
+def merge_progress(reported: SyncProgress, stored: SyncProgress, now: Instant) -> SyncProgress:
+    """Add to a poll's result the time at which each wait began, and the approvals that arrived during the poll."""
+    began = {(gate.stack, gate.reason): gate.since for change in stored.pending for gate in change.gates}
+    approved = {change.stack: change.approved for change in stored.pending if change.approved}
+    pending = []
+    for change in reported.pending:
+        gates = tuple(replace(gate, since=began.get((gate.stack, gate.reason), now)) for gate in change.gates)
+        if any(gate.definition == approved.get(change.stack) for gate in gates):
+            change = replace(change, approved=approved[change.stack])
+        pending.append(replace(change, gates=gates))
+    return replace(reported, pending=tuple(pending))

@@ -1,0 +1,81 @@
+"""Formats the warnings, skipped files, recipients and error of a poll for a source's stored status. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stackd.base.errors import Forbidden, Problem, Refused, SpecErrors, StackdError
+from stackd.base.masking import Mask
+from stackd.engine.admit.inputs import Rejected, Violation
+from stackd.engine.state.values import NotificationSettings, Recipients, SkippedFile
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.core.interfaces import SecretSealer
+
+MAX_WARNINGS = 10
+"""Maximum number of warnings stored in a GitOps source's sync status."""
+
+MAX_SKIPPED = 100
+"""Maximum number of skipped files stored in a GitOps source's sync status. Stacks with errors come first."""
+
+
+def format_warnings(warnings: Sequence[Problem]) -> tuple[str, ...]:
+    return tuple(map(_format_warning, warnings[:MAX_WARNINGS]))
+
+
+def skipped_files(snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[SkippedFile, ...]:
+    """List the files that aren't deployed. The digests of stacks are keyed, because they cover secrets."""
+    broken = []
+    for stack in snapshot.broken:
+        digest = sealer.secret_digest(stack.digest.encode()) if stack.digest else ""
+        broken.append(SkippedFile(path=stack.file, reason=_format_warning(stack.problem), stack=stack.name, digest=digest))
+    others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
+    return (*broken, *others)[:MAX_SKIPPED]
+
+
+def _format_warning(problem: Problem) -> str:
+    position = problem.position if problem.position is not None and problem.position.file not in problem.message else None
+    where = f"{position}: " if position else ""
+    return f"{where}{problem.message}{f' ({problem.hint})' if problem.hint else ''}"
+
+
+def format_error(error: StackdError, commit: str) -> str:
+    where = f"{error.position}: " if error.position else ""
+    hint = f" ({error.hint})" if error.hint else ""
+    text = f"{where}{error.message}{hint}"
+    return f"{text} (commit {commit})" if isinstance(error, SpecErrors) and commit and commit not in text else text
+
+
+def refusal_error(refusal: Rejected, snapshot: SourceSnapshot) -> StackdError:
+    """Convert the cluster's refusal of a commit to an error. It hides the variables, as it is posted as the commit's status."""
+    mask = Mask.of_variables(snapshot.variables.items())
+    if refusal.violations:
+        return Forbidden(mask.problem(violation_problem(violation, snapshot)) for violation in refusal.violations)
+    return Refused(refusal.code, mask(refusal.message), hint=mask(refusal.hint) or None)
+
+
+def violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
+    """Convert the cluster's refusal of a host resource or privilege, such as a bind mount, to an error that points to the line
+    of the stack file that asks for it.
+    """
+    source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
+    position = source_maps[violation.stack].position(violation.key) if violation.stack in source_maps else None
+    return Problem(violation.code, violation.message, position, violation.hint)
+
+
+def notification_targets(snapshot: SourceSnapshot) -> NotificationSettings:
+    """Return the recipients that `.stackd.yaml` sets for the source and for single stacks, and where statuses are posted."""
+    settings = snapshot.settings
+    recipients = []
+    if any(rules.notify for rules in (settings.top, *settings.folders.values(), *settings.stacks.values())):
+        default = settings.top.notify or ()
+        recipients.append(Recipients(stack="", secrets=default))
+        for name, file in sorted(snapshot.stack_files.items()):
+            if (own := settings.rules_for(name, file).notify) != default:
+                recipients.append(Recipients(stack=name, secrets=own))
+    return NotificationSettings(
+        recipients=tuple(recipients) if any(entry.secrets for entry in recipients) else (),
+        forge=settings.forge,
+        token=settings.token,
+        api=settings.forge_api,
+        pull_requests=settings.pull_requests,
+    )
