@@ -101,7 +101,7 @@ def docker_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> byte
     config = json.dumps(image_config(layers, settings)).encode()
     config_name = f"{digest_of(config)[7:]}.json"
     names = [f"{digest_of(tar)[7:]}/layer.tar" for tar in layers]
-    table = [{"Config": config_name, "RepoTags": [name], "Layers": names}]
+    table = [{"Config": config_name, "RepoTags": [name] if name else [], "Layers": names}]
     return tar_of(dict(zip(names, layers, strict=True)) | {config_name: config, "manifest.json": json.dumps(table).encode()})
 
 

@@ -8,15 +8,16 @@ from pathlib import Path
 
 import pytest
 
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Duration
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
+from stackd.engine.admit.inputs import ApproveSource, PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, NotificationSettings, SourceKind
-from tests.support.builders.live_manager import NODE, LiveManager
+from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.simulator.loop import VirtualClock
 
@@ -101,3 +102,22 @@ def test_git_source_settings_are_stored_once_all_managers_are_new_enough_to_supp
         await manager.until(lambda: manager.view.source_statuses["one"].outlets != NotificationSettings())
 
     follow(tmp_path, story, level=3)
+
+
+def test_an_approval_and_a_resumption_wake_the_poller_and_do_not_replace_it(tmp_path: Path) -> None:
+    async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
+        await manager.submit(put(repository, "one", "a"))
+        await sync(controller, "one")
+        await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
+        commit = repository.commit({"a/wiki.yaml": a_stack_file(), "a/.stackd.yaml": "approval: manual"})
+        await sync(controller)
+        read = controller.last_snapshot("one")
+        await manager.submit(ApproveSource(name="one", commit=commit, principal=SYSTEM))
+        await manager.until(lambda: "wiki" in manager.view.stacks)
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
+        assert "wiki" not in manager.view.stacks
+        await manager.submit(SuspendSource(name="one", principal=SYSTEM, resume=True))
+        await manager.until(lambda: "wiki" in manager.view.stacks)
+        assert controller.last_snapshot("one") is read, "a new poller would have read the commit again"
+
+    follow(tmp_path, story)

@@ -40,6 +40,7 @@ from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.images.retention import retained_images
 from stackd.manager.sources.build_handlers import BuildHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
+from stackd.manager.sources.options import SyncOptions
 from stackd.spec.build_recipe import built_name
 from tests.explore import virtual_cli
 from tests.explore.world import Command
@@ -71,6 +72,7 @@ class Project:
     def __init__(self, manager):
         self.manager = manager
         self.sources = {}
+        self._runners = {}
         manager.sources.sync_now = self._sync_now
 
     async def start(self, files=None, **options):
@@ -84,7 +86,7 @@ class Project:
         source = PlannedSource(self.manager, name)
         source.commits = next((other.commits for other in self.sources.values()), source.commits)
         self.sources[name] = await source.add(**options)
-        builds = BuildHandlers(self.manager.writer, self._record, lambda source: self._runners[source][1].snapshot)
+        builds = BuildHandlers(self.manager.writer, self._record, lambda source: self._runners[source].snapshot)
         self.handlers = {**self.manager.handlers, **handlers_of(CommitHandlers(self.manager.writer, source.planner), builds)}
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
         for user in (CI, DEPLOYER):
@@ -98,7 +100,9 @@ class Project:
         await self.manager.writer.execute(command)
 
     async def _sync_now(self, name, insist=False, **_):
-        await self.sources[name].sync(force=insist)
+        """Poll with a new runner, as a new leader would."""
+        self._runners[name] = self.sources[name].runner()
+        await self._runners[name].sync_now(SyncOptions(force=insist))
 
     async def poll(self, seconds=60):
         for name in self.sources:
