@@ -15,7 +15,6 @@ from msgspec import structs
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, SpecErrors, StackdError
-from stackd.engine.state.pushed_images import tagged_name
 from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.git import FILES
 from stackd.gitops.git_tree import GitTree
@@ -25,6 +24,7 @@ from stackd.spec.build_recipe import DIGITS, BuildRecipe, unbuilt_name, unsuppor
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 from stackd.spec.resolve.built_images import built_image_name
+from stackd.spec.shorthand import tagged_name
 from stackd.spec.stack import ServiceSpec
 
 _OUTSIDE = re.compile(r"[a-z]+://|git@|/|~")

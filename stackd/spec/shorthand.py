@@ -9,6 +9,7 @@ import ipaddress
 import posixpath
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
@@ -444,3 +445,11 @@ def cgroup_rule(text: str) -> str:
         return text
     hint = 'write TYPE MAJOR:MINOR PERMISSIONS, such as "c 189:* rmw"'
     raise StackdError("spec.device.bad", f'"{shortened(text)}" is not a valid device cgroup rule', hint=hint)
+
+
+@lru_cache(16_384)
+def tagged_name(reference: str) -> str:
+    """Return an image's name with its tag and without a digest. A task without an image may have any text there."""
+    with suppress(StackdError):
+        return image_with_tag(reference.partition("@")[0])
+    return reference

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import lru_cache
-
-from stackd.base.errors import StackdError
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.spec.build_recipe import is_built_name
-from stackd.spec.shorthand import image_with_tag
+from stackd.spec.shorthand import tagged_name
 from stackd.spec.stack import MountType
 
 IMAGES_MAX = 256
@@ -44,11 +40,3 @@ def room_hint(view: View) -> str:
     if view.cluster is not None and view.cluster.pushed_image_retention_ns:
         return remove
     return f"run `stackd cluster update --pushed-image-retention 720h` to let the oldest unused ones go, or {remove}"
-
-
-@lru_cache(16_384)
-def tagged_name(reference: str) -> str:
-    """Return an image's name with its tag and without a digest. A task without an image may have any text there."""
-    with suppress(StackdError):
-        return image_with_tag(reference.partition("@")[0])
-    return reference
