@@ -31,15 +31,33 @@ _HINTS = (
         r"not found|does not appear to be a git repository|does not exist",
         "check the URL and that the key or token has read access; use `stackd source update {}` to change them",
     ),
-    (
-        r"could not resolve|connection (refused|timed out|closed|reset)|(failed to|couldn't) connect|unreachable|no route to",
-        "check that the managers can reach the server; stackd retries automatically, or run `stackd sync {}` to retry now",
-    ),
 )
 """Pairs of a git error pattern and the hint to show for it. The first match is used."""
+
+_OUTAGE = re.compile(
+    r"could not resolve|connection (refused|closed|reset)|timed out|(failed to|couldn't) connect|unreachable|no route to"
+    r"|(returned error:|HTTP) (429|5\d\d)|empty reply from server",
+    re.IGNORECASE,
+)
+
+_OUTAGE_HINT = (
+    "check that the managers can reach the server; stackd retries automatically, or run `stackd sync {}` to retry now"
+)
 
 
 def hint_for_git_error(source: str, code: str, message: str) -> str:
     """Return a hint for an error in fetching a git repository, or "" if the error is not from git or its cause is unknown."""
-    matches = (text for pattern, text in _HINTS if re.search(pattern, message, re.IGNORECASE))
-    return next(matches, "").format(source) if code == "source.git.failed" else ""
+    if is_host_outage(code, message):
+        return _OUTAGE_HINT.format(source)
+    return _hint_for_setting(message).format(source) if code == "source.git.failed" else ""
+
+
+def is_host_outage(code: str, message: str) -> bool:
+    """Return True if the git host didn't answer or has failed, so that neither the files nor the login are at fault."""
+    if code == "source.git.timeout":
+        return True
+    return code == "source.git.failed" and not _hint_for_setting(message) and _OUTAGE.search(message) is not None
+
+
+def _hint_for_setting(message: str) -> str:
+    return next((text for pattern, text in _HINTS if re.search(pattern, message, re.IGNORECASE)), "")

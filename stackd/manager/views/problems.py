@@ -35,7 +35,7 @@ from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import RevisionState, TrialState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
-from stackd.gitops.git_hints import hint_for_git_error
+from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.broken_tiers import find_broken_tier
 from stackd.manager.views.canaries import canary_problem
@@ -478,14 +478,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         found = problem("source", ACT, what, one.reason, then, source.error_code, effect="the other stacks are deployed")
         yield msgspec.structs.replace(found, subject=one.stack, stack=one.stack)
     if source.error and not skipped:
-        then = hint_for_git_error(source.name, source.error_code, source.error) or "fix the error in the source"
-        if source.error_code.startswith("spec."):
-            then = "fix the error in the source; run `stackd validate` to list all errors"
-        what, effect = f"source {source.name} cannot be synced", "running services are not affected"
-        if source.error_code.startswith("volume."):
-            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for a decision about data"
-            then = "push a commit that keeps the data, or run the command in the message"
-        yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
+        what, then = _describe_sync_error(source)
+        yield problem("source", ACT, what, source.error, then, source.error_code, effect="running services are not affected")
     if source.hold is not None:
         what = f"source {source.name} was rolled back to {source.label[:COMMIT_DIGITS]}, and is {NEW_COMMIT.state}"
         commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.is_automatic
@@ -564,3 +558,20 @@ def stack_problems(stack: StackView) -> Iterator[ProblemView]:
         yield ProblemView(
             level=KNOW, kind="warning", subject=stack.name, stack=stack.name, what=warning.message, next=warning.hint
         )
+
+
+def _describe_sync_error(source: SourceView) -> tuple[str, str]:
+    """Return the summary of a source's error, and the next step."""
+    code = source.error_code
+    git_hint = hint_for_git_error(source.name, code, source.error)
+    if is_host_outage(code, source.error):
+        return f"the git host of source {source.name} is unavailable", git_hint
+    if code.startswith("volume."):
+        what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for a decision about data"
+        return what, "push a commit that keeps the data, or run the command in the message"
+    what = f"source {source.name} cannot be synced"
+    if code.startswith("source.git."):
+        return what, git_hint or f"stackd retries automatically, or run `stackd sync {source.name}` to retry now"
+    if code.startswith("spec."):
+        return what, "fix the error in the source; run `stackd validate` to list all errors"
+    return what, "fix the error in the source"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.gitops.git_hints import hint_for_git_error
+from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,18 @@ def test_git_error_hint_matches_the_cause(words: str, step: str) -> None:
 def test_no_hint_for_an_unknown_or_non_git_error() -> None:
     assert hint_for_git_error("ops", "source.git.failed", "git fetch: early EOF") == ""
     assert hint_for_git_error("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""
+
+
+@pytest.mark.parametrize(
+    ("code", "words", "is_outage"),
+    [
+        ("source.git.failed", "unable to access 'https://git.example.org/': The requested URL returned error: 503", True),
+        ("source.git.failed", "unable to access 'https://git.example.org/': Empty reply from server", True),
+        ("source.git.timeout", "git fetch timed out after 120 s", True),
+        ("source.git.failed", "unable to access 'https://git.example.org/': The requested URL returned error: 403", False),
+        ("source.git.failed", "Permission denied (publickey); Connection closed by remote host", False),
+        ("spec.key.unknown", 'unknown key "unreachable"', False),
+    ],
+)
+def test_only_a_host_that_fails_or_is_silent_has_an_outage(code: str, words: str, is_outage: bool) -> None:
+    assert is_host_outage(code, words) is is_outage

@@ -96,7 +96,7 @@ def test_stacks_notification_targets_are_notified_once_across_leaders() -> None:
         with pytest.raises(StackdError):
             await repository.poll()
         await targets.telling(manager).reconcile()
-        assert targets.received[2:] == [("chat", "source main cannot be synced")]
+        assert targets.received[2:] == [("chat", "the git host of source main is unavailable")]
         repository.error = None
         await repository.push("cccc3333", shop="v2", blog="v1")
         await targets.telling(manager).reconcile()
