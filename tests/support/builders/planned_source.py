@@ -49,13 +49,13 @@ class PlannedSource:
         self._tags = TagResolver(lambda: manager.view, manager._ask, find_copies=manager._find_copies)
         self.planner = SourcePlanner(manager.writer, manager.key, self._tags, self, at_once)
 
-    async def add(self, location: str = "x", level: int = FEATURE_LEVEL, **settings) -> PlannedSource:
+    async def add(self, location: str = "x", level: int = 0, **settings) -> PlannedSource:
         source = Source(name=self.name, kind=SourceKind.GIT, location=location, **settings)
         node = self.manager.registration()
         features = (*node.description.features, FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS)
         description = structs.replace(node.description, features=features)
         await self.manager.submit(structs.replace(node, description=description))
-        await self.manager.submit(RaiseLevel(level=level))
+        await self.manager.submit(RaiseLevel(level=level or FEATURE_LEVEL))
         await self.manager.writer.execute(PutSource(source=source, principal=SYSTEM, with_credentials=True))
         return self
 

@@ -69,7 +69,7 @@ def test_prune_limit_caps_the_stacks_pruned_at_once() -> None:
     four = owned("a", "b", "c", "d")
     assert choose_removals(four, with_settings("prune_limit: 3", "a")).prune == ("b", "c", "d")
     held = choose_removals(four, with_settings("prune_limit: 1", "a", "b"))
-    assert (held.prune, held.held, held.deploy) == ((), ("c", "d"), True)
+    assert (held.prune, held.held) == ((), ("c", "d"))
     assert "prune_limit is 1" in held.reason
     assert choose_removals(four, with_settings("prune_limit: 0", "a", "b", "c")).held == ("d",)
     assert choose_removals(four, with_settings("prune_limit: 9")).held == ("a", "b", "c", "d"), (

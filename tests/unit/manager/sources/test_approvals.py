@@ -126,8 +126,8 @@ def test_rollback_to_a_partly_deployed_commit_restores_the_stack_versions_that_a
         repository.settings = read_settings(b"stacks: {shop: {approval: manual}}")
         await repository.push("bbbb2222", shop="v2", blog="v2")
         await approve(manager, "bbbb2222")
-        await repository.push("cccc3333", shop="v2", blog="v3")
-        assert repository.images() == {"shop_web": "v1", "blog_web": "v3"}, "the approval was for another commit"
+        await repository.push("cccc3333", shop="v3", blog="v3")
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v3"}, "the approval was for another definition"
         await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision="bbbb2222"), ANN)
         assert repository.images() == {"shop_web": "v1", "blog_web": "v2"}
 
