@@ -22,7 +22,7 @@ WHOLE_COMMIT = ""
 
 
 class Consent(Record):
-    """What a user has allowed for one change with the options of `stackd sync`.
+    """The permissions that a user has given for one change with the options of `stackd sync`.
 
     `prunes` accepts the removal of the stack, or what its constraints or the cluster file take away.
     """

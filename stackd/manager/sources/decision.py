@@ -32,7 +32,7 @@ class Deployment(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What to do about a commit.
+    """The action to take on a commit.
 
     - `outcome`: what to submit, or why nothing can be. None if there is nothing to deploy.
     - `is_carried_out`: an earlier poll has done all that can be done.

@@ -17,7 +17,7 @@ from stackd.manager.sources.cluster_file.draft import ClusterDraft
 
 
 class Provenance(NamedTuple):
-    """What the approval of a whole commit goes by: the digest of its `content`, and whether it rewrites a cluster's history."""
+    """The facts for approving a whole commit: the digest of its `content`, and whether it rewrites a cluster's history."""
 
     content: str = ""
     is_unapproved_rewrite: bool = False

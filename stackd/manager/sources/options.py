@@ -1,4 +1,4 @@
-"""What is asked of a source: a poll, a user's sync, a plan or a hotfix."""
+"""The request to a source: a poll, a user's sync, a plan or a hotfix."""
 
 from __future__ import annotations
 

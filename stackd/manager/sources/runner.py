@@ -40,7 +40,7 @@ class SourceRunner:
     ) -> None:
         self.name = name
         self.snapshot: SourceSnapshot | None = None
-        """What the last poll has read. Builders take their files from it."""
+        """The commit that the last poll has read. Builders take their files from it."""
         self.polled_at = Instant(0)
         """The time at which the last poll ended. It isn't stored, because most polls write nothing."""
         self._provider = provider
