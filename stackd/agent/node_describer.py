@@ -21,7 +21,7 @@ from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.disks import DiskConsumer, DiskUsage
-from stackd.engine.state.node_features import FETCHES_FILES, SPEC_FEATURES
+from stackd.engine.state.node_features import FETCHES_FILES, MIXED_NETWORKS, SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
@@ -97,7 +97,7 @@ class NodeDescriber:
             log.info("failed to describe the host: node=%s error=%s", self._node_id, error)
             return None
         self.is_stale = False
-        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE, *SPEC_FEATURES.values()]
+        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE, MIXED_NETWORKS, *SPEC_FEATURES.values()]
         if self._fetches_files:
             features.append(FETCHES_FILES)
         if self._has_backup_cache and is_installed():

@@ -19,6 +19,9 @@ receives each network before any task attached to that network.
 OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
+MIXED_NETWORKS = "names-on-mixed-networks"
+"""Feature flag of nodes on which a task with an overlay network also resolves the names on its bridge networks."""
+
 FETCHES_FILES = "side-files"
 """Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
 

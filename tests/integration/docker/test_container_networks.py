@@ -206,3 +206,23 @@ def test_killing_stackd_or_dockerd_at_random_moments_leaves_no_network_state_beh
     command = ("unshare", "--net", sys.executable, network_churn.__file__, "docker", tmp_path / "state", "5")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_container_on_an_overlay_and_a_bridge_resolves_the_names_on_both(bench: DockerHarness, run: Run) -> None:
+    def with_bridge(context: TaskContext, *aliases: str) -> TaskContext:
+        attachments = (*context.spec.networks, NetworkAttachment(network="local", aliases=aliases))
+        networks = {**context.networks, "local": NetworkSpec(name="local", driver="bridge")}
+        return replace(context, spec=msgspec.structs.replace(context.spec, networks=attachments), networks=networks)
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            server = a_server("overlay", "10.9.0.2")
+            executor.networks.apply(intent(server))
+            await serving(executor, server)
+            db = a_context(shell(SERVE.format(name="bridge")), stop_signal="SIGKILL")
+            db = replace(db, assignment=msgspec.structs.replace(db.assignment, service="shop_db"))
+            await serving(executor, with_bridge(db, "db"))
+            client = with_overlay(a_context(shell("wget -qO- http://web/ http://db/")), {"front": "10.9.0.3"})
+            assert (await read_output(await running(executor, with_bridge(client)))).split() == ["overlay", "bridge"]
+
+    run(scenario)

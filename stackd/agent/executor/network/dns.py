@@ -42,7 +42,7 @@ class TaskResolver:
         self._records: dict[TaskId, TaskRecord] = {}
         self._visible: set[TaskId] = set()
         self._local_networks: set[str] = set()
-        """The networks that have had a task without overlay addresses. Only such tasks read the node's own tables."""
+        """The networks on which a task has had no overlay address. Only such tasks read the node's own tables."""
         self._monitor_connections: dict[TaskId, socket.socket] = {}
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -55,8 +55,9 @@ class TaskResolver:
         hosts_file = directory / HOSTS_FILE
         if record.resolver is not None and not hosts_file.exists():
             hosts_file.write_text(record.hosts)
-            notes = self._cluster_files if record.attachments else self._node_files
-            paths = [f"{os.path.relpath(notes.path(network), directory)}\n" for network in _networks(record)]
+            files = [self._cluster_files.path(attachment.network) for attachment in record.attachments]
+            files += map(self._node_files.path, _local_networks(record))
+            paths = [f"{os.path.relpath(path, directory)}\n" for path in files]
             (directory / NAMES_FILE).write_text(f".{record.stack}\n{''.join(paths)}")
         file = hosts_file if record.resolver is None else None
         addresses = {network.network: network.address for network in record.networks if network.address}
@@ -65,8 +66,8 @@ class TaskResolver:
         )
         with self._lock:
             self._records[task_id] = record
-            for network in () if record.attachments else record.networks:
-                self._start_local_table(network.network)
+            for network in _local_networks(record):
+                self._start_local_table(network)
         self._set_visible(task_id, present=False)
 
     def apply(self, known: DesiredNetworks) -> None:
@@ -162,8 +163,8 @@ class TaskResolver:
 
     def view(self, record: TaskRecord) -> TaskDnsView:
         """Return the DNS names that a task can resolve."""
-        tables = self._cluster if record.attachments else self._node
-        return TaskDnsView(record.stack, tuple(map(tables.table, _networks(record))))
+        overlays = (self._cluster.table(attachment.network) for attachment in record.attachments)
+        return TaskDnsView(record.stack, (*overlays, *map(self._node.table, _local_networks(record))))
 
     def _set_visible(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
@@ -194,9 +195,9 @@ class TaskResolver:
                 self._node.table(NetworkId(name)).put(_entry(task_id, record, network, present=task_id in self._visible))
 
 
-def _networks(record: TaskRecord) -> list[NetworkId]:
-    """Return the networks whose DNS names the task sees: its overlay attachments, else its local networks."""
-    return [one.network for one in record.attachments] or [NetworkId(network.network) for network in record.networks]
+def _local_networks(record: TaskRecord) -> list[NetworkId]:
+    """Return the networks on which a task has no overlay address, such as bridges. Only its node knows their names."""
+    return [NetworkId(network.network) for network in record.networks if not (record.attachments and network.address)]
 
 
 def _entry(task_id: TaskId, record: TaskRecord, network: NetworkRecord, *, present: bool) -> NetworkService:

@@ -34,6 +34,12 @@ def overlay_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
     )
 
 
+def needs_docker_names(context: TaskContext) -> bool:
+    """Return True if a task is on a network whose names only Docker's resolver knows, such as a user's bridge."""
+    overlays = overlay_attachments(context)
+    return any(attachment not in overlays and attachment.network not in PREDEFINED for attachment in context.spec.networks)
+
+
 def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
     """Return the task with the overlay addresses that the manager's network update `message` gives it, or None if any is
     missing.

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.records import ContainerInfo
+from stackd.agent.executor.docker.network.attachments import needs_docker_names
 from stackd.agent.executor.lifecycle import service_names
 from stackd.agent.executor.network.hosts_files import host_resolv_conf, own_names, stackd_resolv_conf
 from stackd.net.dns.sockets import ADDRESS
@@ -38,6 +39,8 @@ def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[s
     path = Path(container.resolver_file)
     before = path.read_text()
     _overwrite(path, stackd_resolv_conf(ADDRESS, (), (), before))
+    if needs_docker_names(context):
+        return (ADDRESS,)  # Docker's resolver, which forwards to the service's own servers
     return upstream_servers(before, host_resolv_conf(reachable=False), context.spec.container.dns_servers)
 
 

@@ -24,6 +24,7 @@ from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.network.attachments import (
     attached_container_record,
     check_subnets,
+    needs_docker_names,
     overlay_attachments,
     task_record,
     with_addresses,
@@ -40,6 +41,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
 from stackd.engine.state.model import AttachedContainer
 from stackd.net.desired_state import NodeNetworks
+from stackd.net.dns.sockets import ADDRESS
 from stackd.net.kernel.nftables import NftFailed, has_nft
 
 log = logging.getLogger(__name__)
@@ -285,7 +287,8 @@ class ContainerNetworks:
             return
         try:
             directory.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            await self._connect(context.id, task_record(context, container, context.spec.container.dns_servers))
+            servers = (ADDRESS,) if needs_docker_names(context) else context.spec.container.dns_servers
+            await self._connect(context.id, task_record(context, container, servers))
         except (OSError, NftFailed, TaskFault) as error:
             log.warning(
                 "failed to add overlay networks, the container keeps only its Docker networks: task=%s error=%s",

@@ -28,12 +28,13 @@ class Node:
         stack, _, short = task.partition("-")
         service = f"{stack}_{short}"
         names = (short, service, f"tasks.{short}", f"tasks.{service}")
+        overlay = attachments[0].v4.partition("/")[0] if attachments else ""
         self.records[task] = TaskRecord(
             name=f"{service}.1.{task}",
             stack=stack,
             service=service,
             address=address,
-            networks=tuple(NetworkRecord(network=network, names=names) for network in ("front", f"{stack}_default")),
+            networks=tuple(NetworkRecord(network=name, names=names, address=overlay) for name in ("front", f"{stack}_default")),
             hosts="own\n",
             resolver=ResolverRecord() if asks else None,
             attachments=attachments,
@@ -130,3 +131,13 @@ def test_table_of_an_unused_network_lasts_only_as_long_as_a_view_of_it(node: Nod
     table = weakref.ref(view.networks[0])
     del view
     assert table() is None
+
+
+def test_task_with_an_overlay_network_also_resolves_the_names_on_its_bridge(node: Node) -> None:
+    node.run("shop-db", "10.0.0.2")
+    node.run("shop-web", "10.0.0.3")
+    web = node.records["shop-web"]
+    overlay = NetworkRecord(network="routes", names=(), address="10.9.0.2")
+    attachment = Attachment(network=NetworkId("routes"), v4="10.9.0.2/24")
+    node.records["shop-web"] = replace(web, networks=(*web.networks, overlay), attachments=(attachment,))
+    assert node.resolve("shop-web", "db") == ["10.0.0.2"]
