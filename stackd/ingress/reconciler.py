@@ -234,6 +234,8 @@ class IngressReconciler:
             self._host.serve_dashboard(is_wanted=bool(desired.dashboard_host))
         if self._connected != desired.attachments or is_check:
             namespace = self._host.connect(desired.attachments)
+            if namespace is None and not desired.attachments:
+                return "no service with a route is on a network that the proxy can join"
             if namespace is None:
                 return "overlay networks are unavailable on this node: they require root, nftables and VXLAN"
             self._connected, self._folder = desired.attachments, namespace.parent

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Network
 
@@ -64,12 +65,14 @@ def allocate_subnets(draft: Draft) -> bool:
     if not waiting:
         return False
     taken, vnis = _used_ranges(draft), {status.vni for status in draft.network_statuses.values() if status.vni}
+    routes = UsedRanges([*map(_range_of, _node_routes(draft)), *_node_local_subnets(draft)])
     provided = False
     for _, name, status in sorted(waiting, key=lambda item: item[:2]):
         network = draft.networks.get(name)
         if network is not None:
             provided = (
-                allocate_contained(draft, status, partial(_allocate_network, draft, network, status, taken, vnis)) or provided
+                allocate_contained(draft, status, partial(_allocate_network, draft, network, status, taken, routes, vnis))
+                or provided
             )
     return provided
 
@@ -86,9 +89,11 @@ def _used_ranges(draft: Draft) -> UsedRanges:
     return UsedRanges(ranges)
 
 
-def _allocate_network(draft: Draft, network: Network, status: NetworkStatus, taken: UsedRanges, vnis: set[int]) -> bool:
+def _allocate_network(
+    draft: Draft, network: Network, status: NetworkStatus, taken: UsedRanges, routes: UsedRanges, vnis: set[int]
+) -> bool:
     try:
-        pools = _pools(draft, network.spec, taken)
+        pools = _pools(draft, network.spec, taken, routes)
         vni = _vni(network.spec, vnis) if network.spec.driver == OVERLAY else 0
     except _Unavailable as error:
         if status.reason != error.code:
@@ -103,21 +108,21 @@ def _allocate_network(draft: Draft, network: Network, status: NetworkStatus, tak
     return True
 
 
-def _pools(view: View, spec: NetworkSpec, taken: UsedRanges) -> tuple[Pool, ...]:
+def _pools(view: View, spec: NetworkSpec, taken: UsedRanges, routes: UsedRanges) -> tuple[Pool, ...]:
     """Return a network's address pools with the subnet and gateway filled in."""
     wanted = list(spec.pools)
     versions = {subnet_range(pool.subnet).version for pool in wanted if pool.subnet}
     if 4 not in versions and not any(not pool.subnet for pool in wanted):
         wanted.append(Pool())
-    pools = [_pool(view, pool, taken) for pool in wanted]
+    pools = [_pool(view, pool, taken, routes) for pool in wanted]
     if spec.ipv6 and 6 not in versions:
         pools.append(_complete(Pool(subnet=_free_v6(view, taken))))
     return tuple(pools)
 
 
-def _pool(view: View, wanted: Pool, taken: UsedRanges) -> Pool:
+def _pool(view: View, wanted: Pool, taken: UsedRanges, routes: UsedRanges) -> Pool:
     if not wanted.subnet:
-        return _complete(msgspec.structs.replace(wanted, subnet=_free_v4(view, taken)))
+        return _complete(msgspec.structs.replace(wanted, subnet=_free_v4(view, taken, routes)))
     if taken.overlapping(subnet_range(wanted.subnet)):
         raise _Unavailable(TAKEN, f"subnet {wanted.subnet} overlaps with {_describe_overlap(view, wanted.subnet)}")
     return _complete(wanted)
@@ -137,19 +142,26 @@ def _describe_overlap(view: View, subnet: str) -> str:
     return "the address of a node"
 
 
-def _free_v4(view: View, taken: UsedRanges) -> str:
+def _free_v4(view: View, taken: UsedRanges, routes: UsedRanges) -> str:
     """Return an unused IPv4 subnet, preferably one that overlaps no entry in any node's routing table. If all unused subnets
     overlap one, return one of those.
     """
     default = Cluster(id="", created_at=view.now)
     cluster = view.cluster or default
-    routes = UsedRanges(map(_range_of, _node_routes(view)))
     spare = SPARE_POOLS if cluster.address_pools == default.address_pools else ()
     for pools, avoided in ((cluster.address_pools + spare, routes), (cluster.address_pools, None)):
         for pool in map(subnet_range, pools):
             if pool.version == 4 and (subnet := taken.first_free(pool, cluster.subnet_bits, avoided)) is not None:
                 return subnet
     raise _Unavailable(EXHAUSTED, f"no free /{cluster.subnet_bits} subnet in {', '.join(cluster.address_pools)}")
+
+
+def _node_local_subnets(view: View) -> Iterator[AddressRange]:
+    """Yield the subnets that bridges and other node-local networks ask for. A node has no route to one until a task uses it."""
+    for network in view.networks.values():
+        if network.spec.pools and not has_managed_addresses(network.spec):
+            with suppress(ValueError):  # Docker reports an invalid one
+                yield from (subnet_range(pool.subnet) for pool in network.spec.pools if pool.subnet)
 
 
 def _node_routes(view: View) -> dict[IPv4Network, NodeId]:

@@ -43,7 +43,7 @@ def _may_repair(view: View, failed: Revision, service: Service, cause: Cause, ea
     if cause.kind is CauseKind.NO_NODE:
         return earlier is None or _needs_more_of_nodes(view, service, earlier)
     if cause.kind is CauseKind.UNREACHABLE:
-        return False  # probes alone undo nothing
+        return False  # neither probes nor an impossible route undo tasks that run
     if cause.kind is CauseKind.DEPENDENCY:
         return False  # the dependency's own failure decides
     stack = view.stacks.get(service.stack)

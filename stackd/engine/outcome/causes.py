@@ -8,7 +8,8 @@ from stackd.engine.slots.health import DEGRADED, FAILED, ConditionKind, ServiceC
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, slot_key
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import Cause, CauseKind
+from stackd.engine.state.outcomes import UNREACHABLE_LEVEL, Cause, CauseKind
+from stackd.engine.state.route_obstacles import added_impossible_routes, describe_impossible
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
@@ -61,6 +62,15 @@ def _unreachable(service: Service, condition: ServiceCondition | None) -> Cause 
     if condition is None or condition.kind is not ConditionKind.UNREACHABLE:
         return None
     return Cause(kind=CauseKind.UNREACHABLE, service=service.name, detail=condition.message)
+
+
+def impossible_route(view: View, service: Service) -> Cause | None:
+    """Return the failure of a change whose tasks run, but which has added a route that can never reach them."""
+    if view.cluster is None or view.cluster.feature_level < UNREACHABLE_LEVEL:
+        return None
+    if routes := added_impossible_routes(view, service):
+        return Cause(kind=CauseKind.UNREACHABLE, service=service.name, detail=describe_impossible(view, service, routes))
+    return None
 
 
 def _fails_deployment(view: View, service: Service, stuck: StuckTask) -> bool:

@@ -12,7 +12,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId
-from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure
+from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure, impossible_route
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
 from stackd.engine.outcome.first_crashes import count_crashes, with_crashes_excused
 from stackd.engine.schedule.scheduler import Guard
@@ -47,6 +47,8 @@ def judge_service(view: View, service: Service, stored: ServiceOutcome | None, m
     condition, cause = _inspect(view, service, stored, marked)
     outcome = replace(stored, cause=None, deadline=Deadline(), rollback=completed_rollback(view, service))
     if cause is None and condition is None and not _is_starting(view, service):
+        if not stored.has_converged and (cause := impossible_route(view, service)):
+            return replace(outcome, state=OutcomeState.FAILED, cause=cause)
         return replace(outcome, state=OutcomeState.CONVERGED, has_converged=True)
     if stored.state is OutcomeState.CONVERGED:
         outcome = replace(outcome, since=view.now)

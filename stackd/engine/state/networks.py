@@ -8,6 +8,8 @@ from stackd.spec.stack import NetworkSpec
 PREDEFINED = frozenset({"bridge", "host", "none"})
 """Names of the predefined networks that exist on every node."""
 
+BRIDGE_DRIVER = "bridge"
+
 DYNAMIC_FIRST = 30_000
 DYNAMIC_LAST = 32_767
 """Range of dynamic ports, used when a service publishes a port without a number (semantics 15.3)."""

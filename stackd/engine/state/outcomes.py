@@ -41,7 +41,9 @@ class CauseKind(enum.StrEnum):
     DEPENDENCY = "dependency"
 
 
-levels.members_since(9, CauseKind.UNREACHABLE)
+UNREACHABLE_LEVEL = 9
+
+levels.members_since(UNREACHABLE_LEVEL, CauseKind.UNREACHABLE)
 
 
 class Cause(Record):

@@ -92,6 +92,15 @@ def label_routing(view: View, service: Service) -> Routing:
     return Routing(own.routers or container.routers, container.middlewares + own.middlewares, own.skipped + container.skipped)
 
 
+def has_label_routes(view: View, stack: str, service: str, labels: Pairs) -> bool:
+    """Return True if entry nodes would serve routes for these labels of a service that is deployed now."""
+    if not labels or view.cluster is None or not has_ingress_node(view):
+        return False
+    if rule := view.cluster.ingress.default_rule:
+        labels = _with_default_rule(labels, rule, stack, service)
+    return bool(_read_all(labels).routes)
+
+
 @lru_cache(4096)
 def _with_default_rule(labels: Pairs, template: str, stack: str, service: str) -> Pairs:
     from stackd.spec.routing.default_rule import with_default_rule  # lazy import: few clusters have a default rule

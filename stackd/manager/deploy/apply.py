@@ -31,6 +31,7 @@ from stackd.manager.deploy.guessed_names import foreign_stack_warnings, reposito
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings
 from stackd.manager.deploy.retries import retry_stacks
+from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.manager.views.image_lookups import lookup_warnings
@@ -157,9 +158,8 @@ class DeployHandlers:
         check_time_zones(stacks)
         if environment is not None and environment.preview_id:
             stacks = tuple(as_preview(stack, preview_id_of(self._view, stack.name, environment)) for stack in stacks)
-        return apply_compose_keys(
-            self._view, stacks, prepare(zip(self._files.decrypt(stacks, KeyUser.of(caller)), owners, strict=True), self._sealer)
-        )
+        prepared = prepare(zip(self._files.decrypt(stacks, KeyUser.of(caller)), owners, strict=True), self._sealer)
+        return apply_compose_keys(self._view, stacks, with_route_networks(self._view, stacks, prepared))
 
     def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> ApplyStacks:
         label = hashlib.sha256(encode_for_digest(prepared.manifests)).hexdigest()[:12]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
+
 from msgspec.structs import replace
 
 from stackd.engine.state.holds import is_rejected
@@ -9,8 +11,9 @@ from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.release_history import current_release, definition_of
 from stackd.engine.state.view import View
 from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.stack import StackSpec
+from stackd.spec.stack import NetworkSpec, StackSpec
 
 _EARLIER_LEVELS = (8, 9)
 """The feature levels of the releases that read a `defaults` line with fewer corrections."""
@@ -47,6 +50,17 @@ def defer_single_runs(view: View, stack: StackSpec, prepared: PreparedStacks) ->
     earlier = replace(stack, services=tuple(replace(service, runs_once_as=None) for service in stack.services))
     (manifest,) = apply_compose_keys(view, (earlier,), prepared).prepared.manifests
     return earlier if _is_deployed_or_held(view, defer_corrections(view, earlier, manifest)) else stack
+
+
+def with_due_route_networks(
+    view: View, stack: StackSpec, prepared: PreparedStacks, bridges: Set[NetworkSpec]
+) -> PreparedStacks:
+    """Return a source's stack with the networks that its routes need, unless it is deployed or held without them."""
+    connected = with_route_networks(view, (stack,), prepared, bridges)
+    if connected is prepared:
+        return prepared
+    (manifest,) = apply_compose_keys(view, (stack,), prepared).prepared.manifests
+    return prepared if _is_deployed_or_held(view, defer_corrections(view, stack, manifest)) else connected
 
 
 def _is_deployed_or_held(view: View, manifest: StackManifest) -> bool:

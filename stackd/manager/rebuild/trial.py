@@ -32,6 +32,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.reply import accepted
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
+from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import history_inputs, prepare
 from stackd.manager.sources.cluster_file.draft import draft_cluster
@@ -134,9 +135,8 @@ class RebuildTrial:
             self.refusals.setdefault(name, error)
             specs = SopsDecryptor(lambda: self._live, self._sealer).decrypt(written, KeyUser(name))
         owners = (Owner(source=name, file=stack.file) for stack in snapshot.stacks)
-        prepared, ignored, refusal = apply_compose_keys(
-            self.view, written, prepare(zip(specs, owners, strict=True), self._sealer)
-        )
+        prepared = with_route_networks(self.view, written, prepare(zip(specs, owners, strict=True), self._sealer))
+        prepared, ignored, refusal = apply_compose_keys(self.view, written, prepared)
         if refusal is not None:
             accepted(refusal)
         command = DeployCommit(

@@ -24,6 +24,7 @@ from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, 
 from stackd.gitops.shared_objects import undefined_externals
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
+from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.spec.cluster_file.read import ClusterFile
@@ -113,6 +114,7 @@ class EmptyCluster:
         if existing:
             forecast(store, [command for one in existing for command in self._creation(one)], store.view.now, ahead=False)
         prepared = prepare(((one, Owner(source=_SOURCE, file=loaded[one.name].file)) for one in specs), self._key)
+        prepared = with_route_networks(store.view, specs, prepared)
         keys = apply_compose_keys(store.view, specs, prepared)  # `LoadedStack.unsupported_keys` lists what this refuses
         command = inputs.DeployCommit(
             label=_COMMIT,

@@ -15,11 +15,12 @@ from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.compose_keys import apply_compose_keys
-from stackd.manager.deploy.corrected_defaults import defer_corrections, defer_single_runs
+from stackd.manager.deploy.corrected_defaults import defer_corrections, defer_single_runs, with_due_route_networks
 from stackd.manager.deploy.image_tags import pin_unchanged
 from stackd.manager.deploy.orphaned_volumes import changes_volumes
+from stackd.manager.deploy.route_networks import bridges_of
 from stackd.manager.deploy.staging import PreparedStacks, merge
-from stackd.spec.stack import StackSpec
+from stackd.spec.stack import NetworkSpec, StackSpec
 
 
 class StackDrafts:
@@ -42,7 +43,9 @@ class StackDrafts:
         keeps_images: bool,
         is_held: Callable[[StackManifest], bool],
     ) -> None:
-        calls = {stack.name: (stack, prepared[stack.name], keeps_images) for stack in stacks}
+        stacks = tuple(stacks)
+        bridges = bridges_of(stacks)
+        calls = {stack.name: (stack, prepared[stack.name], keeps_images, _used_by(stack, bridges)) for stack in stacks}
         self._drafts = drafts = [
             one._replace(is_changed=False) if one.is_changed and is_held(one.prepared.manifests[0]) else one
             for one in view.memoized(_draft_stack, calls, group).values()
@@ -73,8 +76,15 @@ class _Draft(NamedTuple):
     is_changed: bool
 
 
-def _draft_stack(view: View, stack: StackSpec, prepared: PreparedStacks, keeps_images: bool) -> _Draft:
+def _used_by(stack: StackSpec, bridges: Mapping[str, NetworkSpec]) -> frozenset[NetworkSpec]:
+    return frozenset(bridges[external.name] for external in stack.externals if external.name in bridges)
+
+
+def _draft_stack(
+    view: View, stack: StackSpec, prepared: PreparedStacks, keeps_images: bool, bridges: frozenset[NetworkSpec]
+) -> _Draft:
     stack = defer_single_runs(view, stack, prepared)
+    prepared = with_due_route_networks(view, stack, prepared, bridges)
     prepared, ignored, refusal = apply_compose_keys(view, (stack,), prepared)
     prepared = replace(prepared, manifests=(defer_corrections(view, stack, prepared.manifests[0]),))
     violations = refusal.violations if refusal is not None else ()

@@ -10,6 +10,10 @@ from stackd.api.views import IngressSettingsView, NameView, ProblemView, Warning
 from stackd.base.time import Instant
 from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Service
+from stackd.engine.state.route_obstacles import (
+    RouteObstacle,
+    route_obstacle,
+)
 from stackd.engine.state.routes import (
     cluster_middlewares,
     has_ingress_node,
@@ -116,6 +120,8 @@ def _unserved_reason(view: View, route: ResolvedRoute, winner: ResolvedRoute) ->
         return route.problem.message
     if route.rules.redirects_everything:
         return ""
+    if obstacle := route_obstacle(view, service):
+        return obstacle.message
     row = view.specs.get(service.spec)
     networks = [view.networks.get(one.network) for one in row.spec.networks] if row is not None else []
     statuses = [view.network_statuses.get(network.id) for network in networks if network is not None]
@@ -170,6 +176,8 @@ def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> 
         routes = [*(one for one in routes if not one.router.label), *resolver.routers(service)]
     for route in routes:
         yield from route.skipped
+        if obstacle := _obstacle_of(view, route):
+            yield Unsupported(f"{route.name} is not served: {obstacle.message}", obstacle.hint)
         if route.problem is not None:
             yield route.problem._replace(message=f"{route.name} is not served: {route.problem.message}")
 
@@ -236,6 +244,7 @@ def name_problems(
         elif ROUTE_RULES_FEATURE not in status.description.features:
             yield from _outdated_node(node_name(view, node.id), [route for route, _ in routes])
     yield from _port_conflicts(view)
+    yield from _impossible_routes(view, (route for route, winner in routes if route is winner))
     if has_ingress_node(view):
         yield from _different_routes(route for route, _ in routes)
         yield from _blocked_routes(route for route, winner in routes if route is winner)
@@ -298,6 +307,26 @@ def _blocked_routes(routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:
                 why=route.problem.message,
                 next=route.problem.hint,
             )
+
+
+def _impossible_routes(view: View, routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:
+    for route in routes:
+        if obstacle := _obstacle_of(view, route):
+            yield ProblemView(
+                level="act",
+                kind="name",
+                subject=route.name,
+                stack=route.service.stack,
+                what=f"{route.name} of {route.service.name} is not served",
+                why=obstacle.message,
+                next=obstacle.hint,
+            )
+
+
+def _obstacle_of(view: View, route: ResolvedRoute) -> RouteObstacle | None:
+    if route.problem is not None or route.rules.redirects_everything:
+        return None
+    return route_obstacle(view, route.service)
 
 
 def _port_conflicts(view: View) -> Iterator[ProblemView]:

@@ -8,7 +8,8 @@ from stackd.base.ids import NodeId
 from stackd.engine.slots.health import DEGRADED, HEALTHY, PROGRESSING, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.slots import accepts_tasks, node_matches
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import Cause
+from stackd.engine.state.outcomes import Cause, CauseKind
+from stackd.engine.state.route_obstacles import describe_impossible, impossible_routes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -26,6 +27,8 @@ def reported_health(view: View, service: Service, trouble: ServiceCondition | No
     for problem in problems_of_job(view, service, view.now) if service.runs is not None else ():
         if not problem.expected:
             return DEGRADED, f"{problem.what}: {problem.why}"
+    if routes := impossible_routes(view, service):
+        return DEGRADED, describe_impossible(view, service, routes)
     if unavailable_nodes(view, service):
         return DEGRADED, "none of the nodes that it should run on is available"
     if view.nodes_in(NodeState.DOWN):  # a task that must never run twice stays on such a node until it is known to have ended
@@ -39,6 +42,12 @@ def failure_cause(view: View, service: Service) -> Cause | None:
     """Return the stored reason why a service's latest change has failed, or None."""
     outcome = view.outcomes.get(service.id)
     return outcome.cause if outcome is not None else None
+
+
+def is_converged(view: View, service: Service, trouble: ServiceCondition | None) -> bool:
+    """Return True if a service's tasks are as desired, and its latest change hasn't failed for an impossible route."""
+    cause = failure_cause(view, service)
+    return trouble is None and (cause is None or cause.kind is not CauseKind.UNREACHABLE)
 
 
 def has_no_node(view: View, service: Service) -> bool:

@@ -27,7 +27,7 @@ from stackd.manager.views.canaries import canary_progress, canary_view
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.runs import runs_view
-from stackd.manager.views.service_health import reported_health
+from stackd.manager.views.service_health import is_converged, reported_health
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
 from stackd.spec.redact import redact_values
@@ -61,7 +61,7 @@ def service_view(
         replicas=desired_task_count(view, service),
         running=len(running),
         updated=sum(task.spec == service.spec and not task.is_canary for task in running),
-        converged=trouble is None,
+        converged=is_converged(view, service, trouble),
         health=health,
         message=message,
         ports=tuple(_ports(view, row.spec, running)) if row else (),

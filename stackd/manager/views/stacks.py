@@ -24,7 +24,7 @@ from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.restores import rehearsal_view
 from stackd.manager.views.results import deployment_result
 from stackd.manager.views.revisions import revision_label
-from stackd.manager.views.service_health import reported_health
+from stackd.manager.views.service_health import is_converged, reported_health
 from stackd.manager.views.sharing import source_warnings
 from stackd.manager.views.sync_state import stack_sync, stacks_behind
 from stackd.manager.views.warnings import warnings_of
@@ -55,6 +55,7 @@ def stack_view(
     if troubles is None:
         troubles = [service_condition(view, service) for service in services]
     healths = [reported_health(view, service, trouble) for service, trouble in zip(services, troubles, strict=True)]
+    have_converged = all(is_converged(view, service, trouble) for service, trouble in zip(services, troubles, strict=True))
     differing = [service for service in services if has_left_definition(view, service)]
     failed_updates = [(DEGRADED, f"{service.name} was rolled back") for service in differing if rollback_cause(view, service)]
     return StackView(
@@ -63,7 +64,7 @@ def stack_view(
         file=stack.owner.file,
         revision=_commit_of(view, stack),
         services=len(troubles),
-        converged=not any(troubles) and not failed_updates,
+        converged=have_converged and not failed_updates,
         health=worst_health([health for health, _ in (*healths, *failed_updates)]),
         sync=stack_sync(view, stack, behind),
         message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
