@@ -209,7 +209,9 @@ frontend hop from common
   {use_canary}
   {use_route}
 
+# With leastconn, HAProxy 2.6 keeps a pointer to a deleted server of weight 0, and crashes.
 backend {second_tries} from common
+  balance roundrobin
   retries 0
   http-error status 503 content-type text/plain string "Not found\\n"
   http-request set-timeout server var(txn.timeout) if {{ var(txn.timeout) -m found }}

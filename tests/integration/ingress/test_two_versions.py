@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import pytest
 from msgspec.structs import replace
 
-from stackd.ingress import reconciler
+from stackd.ingress import haproxy_runtime, reconciler
 from stackd.ingress.desired_state import RouteBackend
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.ingress.traffic import parse_server_counters
@@ -157,3 +157,15 @@ def test_access_rules_apply_to_assets_and_the_log_has_one_line_with_the_task_tha
     assert not site.asked("/old.css")
     lines = map(json.loads, (site.proxy.folder / "access.log").read_text().splitlines())
     assert [(line["status"], line["task"]) for line in lines if line["path"] == "/old.js"] == [(200, "old")]
+
+
+def test_proxy_survives_many_releases_whose_servers_are_deleted(site, monkeypatch):
+    monkeypatch.setattr(haproxy_runtime, "GRACE_SECONDS", 0)
+    runtime = HaproxyRuntime(site.proxy.folder)
+    site.serve(OLD)
+    pid = runtime.info()["Pid"]
+    for number in range(30):
+        old = replace(OLD, task=f"old{number}")
+        site.serve(old, replace(NEW, task=f"new{number}", relieves=old.task))
+        assert site.request("/old.js", times=3) == {"old"}
+    assert runtime.info()["Pid"] == pid
