@@ -18,6 +18,7 @@ from stackd.gitops.git import Commit
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.sources.decision import Decision, progress_after
+from stackd.manager.sources.renames import with_rename_hints
 from stackd.manager.sources.reports import format_error, format_warnings, notification_targets, refusal_error, skipped_files
 from stackd.manager.views.problems import COMMIT_DIGITS
 
@@ -51,7 +52,7 @@ class PollResult:
             return self.failure
         snapshot = self.decision.selection.snapshot
         if isinstance(self.reply, Rejected) and self.is_refused:
-            return refusal_error(self.reply, snapshot)
+            return refusal_error(with_rename_hints(self.reply, self.decision.selection.renames), snapshot)
         return skipped_error(snapshot.broken) if snapshot.broken else None
 
     def report(self, before: SourceStatus | None, progress: SyncProgress, sealer: SecretSealer) -> ReportSource:

@@ -20,6 +20,7 @@ from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.facts import Facts, FindMoved
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.promotion import promotion_state
+from stackd.manager.sources.renames import hint_after_renames, rename_warnings
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,7 @@ class Selection:
     commit: SourceCommit
     owned: Mapping[str, str]
     removals: Removals
+    renames: tuple[Problem, ...] = ()
 
     @property
     def snapshot(self) -> SourceSnapshot:
@@ -43,7 +45,11 @@ class Selection:
         return {*self.snapshot.kept_stacks(self.owned), *(broken.name for broken in self.snapshot.broken)}
 
     def without(self, refused: Mapping[str, Problem]) -> Selection:
-        return replace(self, commit=replace(self.commit, snapshot=without_stacks(self.snapshot, refused, self.owned)))
+        problems = dict(refused)
+        for rename in self.renames:
+            if problem := refused.get(rename.subject):
+                problems[rename.subject] = replace(problem, hint=hint_after_renames(problem.hint, [rename]))
+        return replace(self, commit=replace(self.commit, snapshot=without_stacks(self.snapshot, problems, self.owned)))
 
 
 def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
@@ -66,7 +72,9 @@ def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncO
         snapshot = without_stacks(snapshot, hidden, staying)
     source = view.sources.get(commit.source)
     removals = choose_removals(staying, snapshot, approved=approved, has_moved=source is not None and source.moved)
-    return Selection(replace(commit, snapshot=snapshot), owned, removals)
+    renames = tuple(rename_warnings(view, commit, set(removals.held)))
+    snapshot = replace(snapshot, warnings=(*renames, *snapshot.warnings))
+    return Selection(replace(commit, snapshot=snapshot), owned, removals, renames)
 
 
 def basis_of(view: View, selection: Selection, sealer: SecretSealer, cluster_time: Instant) -> str:

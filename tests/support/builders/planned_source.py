@@ -41,6 +41,7 @@ class PlannedSource:
     def __init__(self, manager, name: str = "main") -> None:
         self.name = name
         self.manager = manager
+        self.repository_name = "ops"
         self.files: dict[str, str] = {}
         self.branches: dict[str, dict[str, str]] = {}
         self.commits: dict[str, dict[str, str]] = {}
@@ -124,7 +125,7 @@ class PlannedSource:
 
         def read(selected, path=source.path, files=files):
             return StackReader(self.variables, named_environment=selected).read(
-                text_tree(files, MountPacker(self), path), "ops"
+                text_tree(files, MountPacker(self), path), self.repository_name
             )
 
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()

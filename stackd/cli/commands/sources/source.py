@@ -291,6 +291,9 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
                 sync_error = error
             one = _find_source(daemon, request.name)
     _print_source(invocation, one)
+    if one.moved:
+        for warning in one.warnings:
+            click.echo(f"warning: {warning}", err=True)
     if sync_error is not None:
         hint = sync_error.hint or hint_for_git_error(request.name, sync_error.code, sync_error.message)
         raise StackdError(
