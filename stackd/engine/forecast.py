@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
+from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
@@ -32,6 +33,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.ready_answers import declared_path, ready_tasks
 from stackd.engine.slots.reported_data import assumed_data, shared_folders
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
@@ -50,6 +52,7 @@ from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.missing_volumes import open_restores
 from stackd.engine.state.model import Service, Stack, Task
+from stackd.engine.state.ready_checks import CheckPhase, ReadyAnswer
 from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
 from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
@@ -58,6 +61,7 @@ from stackd.engine.state.task_waits import (
 )
 from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
+from stackd.engine.update.check_opening import asked_services
 from stackd.engine.update.early_checks import expected_check_interval, first_check_delay
 from stackd.spec.stack import DependencyCondition, RestartCondition
 
@@ -158,7 +162,7 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-_Event = Wake | ReportCheckpoint | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
+_Event = Wake | ReportTasks | ReportCheckpoint | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
 
 
 class ForecastRun:
@@ -199,6 +203,7 @@ class ForecastRun:
             self._expect_report(task, now)
         for stack in self._store.view.stacks.values():
             self._expect_checkpoint(stack, now)
+            self._expect_answers(stack, now)
         for rollout in self._store.view.rollouts.values():
             self._expect_verdict(rollout, now)
         _, *replies = self._decide((Wake(services=tuple(_services_with_deadlines(self._store.view))), *inputs), now)
@@ -299,6 +304,7 @@ class ForecastRun:
                 self.result.waits.setdefault(row.id, found[0].condition)
             if isinstance(row, Stack):
                 self._expect_checkpoint(row, now)
+                self._expect_answers(row, now)
             if isinstance(row, Rollout):
                 self._expect_verdict(row, now)
             if isinstance(row, TaskStatus) and row.reason == VOLUME_UNCHECKED:
@@ -323,6 +329,17 @@ class ForecastRun:
         if (pending := stack.data.pending) is not None:
             report = ReportCheckpoint(stack=stack.name, at=pending.at, volumes=pending.volumes)
             self._push(after(now, self._timings.run_ns), report)
+
+    def _expect_answers(self, stack: Stack, now: Instant) -> None:
+        """Queue the answers to `x-stackd.ready` that a release waits for, assuming that they pass at once."""
+        view = self._store.view
+        check = stack.release_check
+        if check is None or check.phase not in (CheckPhase.BEFORE, CheckPhase.AFTER):
+            return
+        for service in asked_services(view, stack):
+            answer = ReadyAnswer(path=declared_path(service), asked_at=check.asked_at, status=200)
+            for task in ready_tasks(view, service):
+                self._push(now, ReportTasks(node_id=task.node_id, statuses=(replace(view.status_of(task.id), answer=answer),)))
 
     def _expect_verdict(self, rollout: Rollout, now: Instant) -> None:
         """In a simulated deployment, queue the end of a canary. The simulation assumes that the canary passes, and that a user

@@ -72,8 +72,10 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.canary import check_canary, fill_canary
+from stackd.engine.update.check_opening import open_checks
 from stackd.engine.update.early_checks import grant_early_checks
 from stackd.engine.update.first_start import watch_first_tasks
+from stackd.engine.update.release_check import advance_checks, follow_outcomes
 from stackd.engine.update.rollout import count_failures
 from stackd.engine.update.rollout_messages import update_rollout_message
 from stackd.engine.update.updater import follow_placements, suspend_update, update
@@ -120,6 +122,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
         run_stage("reinstatement", partial(reinstate_displaced, draft, dirty))
+    run_stage("new release checks", partial(open_checks, draft, dirty))
     run_stage("paths", partial(record_blocked_paths, draft, dirty))
     run_stage("deadlines", partial(extend_deadlines, draft))
     run_stage("stops", partial(mark_waiting_stops, draft, dirty))
@@ -145,7 +148,9 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
     run_stage("handovers", partial(finish_handovers, draft, dirty))
+    run_stage("release checks", partial(advance_checks, draft, dirty))
     run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
+    run_stage("stuck tiers", partial(follow_outcomes, draft))
     run_stage("ordered stops", partial(review_ordered_stops, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     run_stage("failed reverts", partial(watch_reverts, draft, dirty))

@@ -58,6 +58,9 @@ _SECTIONS = {
     "canary.waits": "x-stackd.update.canary.then",
     "update_group": "x-stackd.update.group",
     "unhealthy": "x-stackd.unhealthy",
+    "ready_path": "x-stackd.ready",
+    "ready_port": "x-stackd.ready.port",
+    "ready_deadline_ns": "x-stackd.update.progress_deadline",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
     "unlimited_pids": "deploy.resources.limits.pids",
@@ -173,7 +176,7 @@ def format_item(value: Any) -> str:
 
 def format_value(field: str, text: str) -> str:
     """Format the value of a spec field in the unit that a stack file uses for it."""
-    if not text:
+    if not text or (field, text) == ("ready_port", "0"):
         return "(unset)"
     if field == "canary":
         return "on"

@@ -38,7 +38,7 @@ from stackd.spec.shared_mounts import without_shareable_mounts
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
-from stackd.spec.tiers import is_known_store, is_known_worker, services_behind
+from stackd.spec.tiers import has_route, is_known_store, is_known_worker, services_behind
 
 SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 """The keys that the line fills in at the top of `.stackd.yaml`."""
@@ -106,7 +106,7 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
         meant = without_shareable_mounts(replace(meant, extension=service.extension))
     if _written_mounts(meant) or service.extension.fence:
         return _with_finish_time(service, line)
-    starts_first = (is_tier or _has_route(meant)) and _can_run_twice(meant, stack)
+    starts_first = (is_tier or has_route(meant)) and _can_run_twice(meant, stack)
     deploy, keys = _safe_updates(service.deploy, starts_first=starts_first)
     if is_tier and UnlessData.UPDATE_ORDER in keys:  # only its node can tell whether it listens
         service = _with_extension(service, unless_silent=tuple(key for key in keys if key in ORDER_KEYS))
@@ -194,7 +194,7 @@ def _with_databases(service: ServiceDocument, stack: StackDocument) -> ServiceDo
     """Let a service that serves no route stop before the databases that it depends on, unless it asks to start first."""
     meant = stack.services[service.name]
     orders = (settings_of(meant).update.order, meant.extension.drain)
-    if _has_route(meant) or mode_of(meant) in JOB_MODES or UpdateOrder.START_FIRST in orders:
+    if has_route(meant) or mode_of(meant) in JOB_MODES or UpdateOrder.START_FIRST in orders:
         return service
     dependencies = sorted(all_dependencies(meant, stack) & stack.services.keys())
     databases = tuple(name for name in dependencies if _may_be_database(stack.services[name], stack))
@@ -211,7 +211,7 @@ def _may_be_database(service: ServiceDocument, stack: StackDocument) -> bool:
 
 def _services_behind_routes(stack: StackDocument) -> set[str]:
     """Return the services without a route that a routed one depends on."""
-    routed = {name for name, service in stack.services.items() if _has_route(service)}
+    routed = {name for name, service in stack.services.items() if has_route(service)}
     return services_behind(routed, stack) - routed
 
 
@@ -223,7 +223,7 @@ def _may_be_standby(service: ServiceDocument) -> bool:
     """Return True if a service with a writable mount would get a handover, which the line rules out."""
     configs = filter(None, (service.deploy.update_config, service.deploy.rollback_config))
     starts_first = any(config.order == UpdateOrder.START_FIRST for config in configs)
-    return starts_first and bool(service.ports) and not _has_route(service)
+    return starts_first and bool(service.ports) and not has_route(service)
 
 
 def _is_log_or_cache(mount: MountDocument) -> bool:
@@ -278,14 +278,6 @@ def _with_early_checks(check: HealthcheckDocument) -> HealthcheckDocument:
     if check.disable or check.test == ("NONE",) or check.start_interval is not None or interval <= START_INTERVAL or not period:
         return check
     return replace(check, start_interval=START_INTERVAL, start_period=period)
-
-
-def _has_route(service: ServiceDocument) -> bool:
-    if service.extension.routes or not (service.labels or service.deploy.labels):
-        return bool(service.extension.routes)
-    from stackd.spec.routing.labels import routing_in  # imported lazily: most services have no labels
-
-    return any(routing_in(labels).routers for labels in (service.deploy.labels, service.labels))
 
 
 def _can_run_twice(service: ServiceDocument, stack: StackDocument) -> bool:

@@ -26,6 +26,7 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.plain.table import stored_fields
+from stackd.spec.ready import ReadyDocument
 from stackd.spec.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack import (
     Dependency,
@@ -77,6 +78,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
     mode = mode_of(service)
     replicas = next((number for number in (deploy.replicas, service.scale) if number is not None), 1)
     update = _update(deploy.update_config, service)
+    ready = extension.ready or ReadyDocument()
     return ServiceSettings(
         mode=mode,
         replicas=0 if mode in GLOBAL_MODES else replicas,
@@ -111,6 +113,9 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
         finish_time_ns=Duration(extension.finish_time or 0),
         unless_silent=tuple(key for key in UnlessData if key in extension.unless_silent),
+        ready_path=ready.path,
+        ready_port=ready.port,
+        ready_deadline_ns=extension.progress_deadline if ready.path else None,
         unlimited_pids=_pids(service) < 0,
         update_group=extension.group or "",
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),

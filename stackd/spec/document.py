@@ -15,6 +15,7 @@ from msgspec import field
 from stackd.base.time import Duration
 from stackd.spec.block_io import BlockIo
 from stackd.spec.nodes import Node
+from stackd.spec.ready import ReadyDocument
 from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.run import RunDocument, RunSettings, run_settings
 from stackd.spec.stack import BackupSettings, Route
@@ -282,6 +283,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     on_failure: str = ""
     unless_silent: tuple[str, ...] = ()
     finish_time: Duration | None = None
+    ready: ReadyDocument | None = None
 
     @property
     def trigger(self) -> RunSettings | None:

@@ -165,6 +165,8 @@ def _extension(section: Extension) -> dict[str, Any]:
         "route": [_route(one.value) for one in section.routes],
     }
     rendered = {name: value for name, value in keys.items() if value not in (None, "", [])}
+    if section.ready is not None:
+        rendered["ready"] = _record(section.ready) if section.ready.port else section.ready.path
     if section.stops_before is not None:  # an empty list overrides the default
         rendered["stops_before"] = sorted(set(section.stops_before))
     return rendered

@@ -32,6 +32,15 @@ _WORKERS = frozenset(
 """Workers and schedulers, which may listen for their metrics alone."""
 
 
+def has_route(service: ServiceDocument) -> bool:
+    """Return True if `x-stackd.route` or a proxy's labels give a service a host name."""
+    if service.extension.routes or not (service.labels or service.deploy.labels):
+        return bool(service.extension.routes)
+    from stackd.spec.routing.labels import routing_in  # imported lazily: most services have no labels
+
+    return any(routing_in(labels).routers for labels in (service.deploy.labels, service.labels))
+
+
 def services_behind(routed: Iterable[str], stack: StackDocument) -> set[str]:
     """Return the names of the services that the `routed` ones depend on, directly or not."""
     found = set[str]()

@@ -22,6 +22,7 @@ from stackd.spec.deploy import JOB_MODES
 from stackd.spec.nodes import shortened
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
+from stackd.spec.ready import ready_path
 from stackd.spec.rehearsal import DEFAULT_TIMEOUT, TIMEOUT_RULE, is_valid_timeout
 from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
@@ -62,6 +63,7 @@ _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
     (Port, "target"): (1, LARGEST_PORT),
     (Resources, "memory_swap_bytes"): (-1, INT64_MAX),
     (Route, "port"): (0, LARGEST_PORT),
+    (ServiceSettings, "ready_port"): (0, LARGEST_PORT),
     (ServiceSettings, "replicas"): (0, REPLICAS_MAX),
     (Ulimit, "hard"): (-1, INT64_MAX),
     (Ulimit, "soft"): (-1, INT64_MAX),
@@ -106,6 +108,8 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield from _parse_errors(constraints.parse, text)
     for route in settings.routes:
         yield from (InvalidValue(error.code, error.message) for error in route_errors(route))
+    if settings.ready_path:
+        yield from _parse_errors(ready_path, settings.ready_path)
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
     if settings.rehearse is not None and settings.rehearse.schedule:

@@ -1,4 +1,4 @@
-"""Keeps a task STARTING until it listens on the ports that its assignment names (design/065)."""
+"""Keeps a task STARTING until it listens on the ports that its assignment names (design/065), and then for its request."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from stackd.agent.executor.base import Controller, TaskHandle
 from stackd.agent.executor.network.listeners import LISTEN_SECONDS
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
+from stackd.agent.tasks.ready_probe import ReadyProbe
 from stackd.base.time import SECOND
 from stackd.engine.state.listening import SECONDARY_WAIT, SILENCE_WAIT, AwaitedPorts, is_loopback, reachable_ports
 from stackd.engine.state.status import ListeningSocket
@@ -23,20 +24,33 @@ PAUSE_MIN_SECONDS, PAUSE_SHARE, PAUSE_MAX_SECONDS = 0.02, 0.01, 5.0
 class ListenerWait:
     """The wait of one starting task. It follows the assignment, so a corrected route ends it."""
 
-    def __init__(self, task: TaskProgress, controller: Controller, observer: TaskObserver) -> None:
+    def __init__(self, task: TaskProgress, controller: Controller, observer: TaskObserver, probe: ReadyProbe) -> None:
         self.is_partial = False
         """True once the wait has ended early, so that a service's only task serves the ports that it can."""
         self._task = task
         self._controller = controller
         self._observer = observer
+        self._probe = probe
         self._now = asyncio.get_running_loop().time
         self._started_at = self._now()
         self._opened: set[ListeningSocket] = set()
         """The awaited sockets that it has had at any time. A server may close its socket between two clients."""
         self._unreachable_at: float | None = None
+        self._has_listened = False
 
-    async def until_listening(self, handle: TaskHandle, *, is_healthy: bool) -> bool:
+    async def until_ready(self, handle: TaskHandle, *, is_healthy: bool) -> bool:
         """Wait until the task may get traffic, and return True. If that sets `is_partial`, another call waits for the rest."""
+        was_partial = self.is_partial
+        if not self._has_listened:
+            await self._until_listening(handle, is_healthy=is_healthy)
+        if self.is_partial and not was_partial:
+            return True
+        self._has_listened = True
+        if not await self._probe.until_passing(handle):
+            self.is_partial = True
+        return True
+
+    async def _until_listening(self, handle: TaskHandle, *, is_healthy: bool) -> None:
         readable_at = self._now()
         while (assigned := self._task.assignment.awaited) is not None:
             awaited = assigned.for_image(handle.image_port)
@@ -62,7 +76,6 @@ class ListenerWait:
                     self.is_partial = True
                     break
             await asyncio.sleep(min(max(waited * PAUSE_SHARE, PAUSE_MIN_SECONDS), PAUSE_MAX_SECONDS))
-        return True
 
     async def _wait_while_closed(self, handle: TaskHandle) -> None:
         """Wait for up to LISTEN_SECONDS while the task has none of the awaited sockets that it had opened.

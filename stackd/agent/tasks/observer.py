@@ -77,7 +77,7 @@ class TaskObserver:
 
     def watching_job(self) -> AbstractContextManager[None]:
         """Report the end of the task's log during a block."""
-        return self._polling(self._look_at_log, JOB_POLL_SECONDS, POLL_GROWTH)
+        return self._polling(self.look_at_log, JOB_POLL_SECONDS, POLL_GROWTH)
 
     @contextmanager
     def watching_sockets(self) -> Iterator[None]:
@@ -133,7 +133,7 @@ class TaskObserver:
 
     async def _look_at_startup(self) -> None:
         if self._task.status.missing_ports:
-            await self._look_at_log()
+            await self.look_at_log()
             return
         if (found := await self._controller.startup()) is None:
             return
@@ -148,7 +148,8 @@ class TaskObserver:
         if bool(check) != bool(self._task.status.failed_check) and self._may_report(is_new=True):
             self._report(replace(self._task.status, failed_check=check))
 
-    async def _look_at_log(self) -> None:
+    async def look_at_log(self) -> None:
+        """Report the end of the task's log, if the budget allows."""
         if self._may_report(is_new=False):
             lines = await self.last_lines()
             self._report(replace(self._task.status, last_lines=lines))

@@ -20,6 +20,7 @@ from stackd.agent.tasks.listener_wait import ListenerWait
 from stackd.agent.tasks.next_action import Presence
 from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
+from stackd.agent.tasks.ready_probe import ReadyProbe
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.task_state import EarlyCheck, TaskState, is_terminal
 from stackd.spec.stack import PublishMode, WhenUnhealthy
@@ -55,6 +56,7 @@ class TaskOperations:
         self._hooks = hooks
         self._is_forwarded: bool | None = None
         self._observer = TaskObserver(task, controller)
+        self._probe = ReadyProbe(task, controller, self._observer)
 
     async def adopt(self, looked_up: asyncio.Event) -> None:
         """Find out whether the task's container exists, runs or has exited, for example after an agent restart, and update the
@@ -79,7 +81,12 @@ class TaskOperations:
         elif found is not None and found.running:  # an earlier release may have started it
             self._task.amend(msgspec.structs.replace(self._task.status, unenforced_limits=found.handle.unenforced_limits))
 
-    def follow_process_limit(self) -> None:
+    def follow_assignment(self) -> None:
+        """Apply the changes of an assignment that need no other operation."""
+        self._follow_process_limit()
+        self._probe.follow_assignment()
+
+    def _follow_process_limit(self) -> None:
         """Apply `pids: -1`, which replaces no task. Removing it limits only later tasks."""
         if self._task.assignment.unlimited_pids:
             self._controller.lift_process_limit()
@@ -112,7 +119,7 @@ class TaskOperations:
         if self._task.status.state < TaskState.STARTING:
             await self._hooks.check_volumes()
             self._task.transition(TaskState.STARTING, "starting")
-        self.follow_process_limit()
+        self._follow_process_limit()
         try:
             with self._observer.watching_startup():
                 handle = await self._until_ready()
@@ -122,9 +129,10 @@ class TaskOperations:
         self._task.transition(TaskState.RUNNING, "started", handle=handle)
 
     async def _until_ready(self) -> TaskHandle:
-        """Start the program, and wait for its health check and its listeners. It may get traffic before the wait is over."""
-        early_check, wait = self._task.assignment.early_check, ListenerWait(self._task, self._controller, self._observer)
-        until_listening = wait.until_listening if self._task.assignment.awaited else None
+        """Start the program, and wait for its health check, its listeners and its answer. It may get traffic before that."""
+        early_check = self._task.assignment.early_check
+        wait = ListenerWait(self._task, self._controller, self._observer, self._probe)
+        until_listening = wait.until_ready if self._task.assignment.awaited or self._task.assignment.ready else None
         start = partial(self._controller.start, self._count_oom_kills, until_listening=until_listening)
         early_ports = self._task.assignment.early_check_ports
         handle = await start(early=early_check is not None, early_ports=early_ports, on_checking=self._report_checking)
@@ -135,13 +143,14 @@ class TaskOperations:
         return handle
 
     async def watch(self) -> None:
-        self.follow_process_limit()
+        self._follow_process_limit()
         if self._task.is_job:
             watching = None if self._task.spec.container.attached else self._observer.watching_job()
         else:
             watching = self._observer.watching_sockets() if self._task.spec.ports or self._task.assignment.attachments else None
         health = None if kills_unhealthy(self._context) else self._observer.watching_health(self._follow_withdrawal)
-        with watching or nullcontext(), health or nullcontext(), self._task.confirming():
+        handle = TaskHandle(pid=self._task.status.pid, image_port=self._task.status.image_port)
+        with watching or nullcontext(), health or nullcontext(), self._task.confirming(), self._probe.asking(handle):
             ended = await self._controller.wait(self._count_oom_kills)
         await self._finish(ended)
 

@@ -144,6 +144,7 @@ class TaskProgress:
             new_volumes=before.new_volumes,
             oom_kills=before.oom_kills,
             listeners=before.listeners,
+            answer=before.answer,
             check_interval_ns=before.check_interval_ns,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
             mismatched_volumes=(handle and handle.mismatched_volumes) or before.mismatched_volumes,

@@ -136,7 +136,7 @@ class TaskRunner:
         known = msgspec.structs.replace(self.assignment, status=assignment.status)
         if assignment != known:
             self._task.set_assignment(assignment)
-            self._operations.follow_process_limit()
+            self._operations.follow_assignment()
             self.reconsider()
 
     def discard(self) -> None:

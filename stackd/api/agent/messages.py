@@ -31,6 +31,7 @@ from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE as CLUSTER_NETWORKS_FEATURE
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.node_features import OVERLAY_FEATURE as OVERLAY_FEATURE
+from stackd.engine.state.ready_checks import ReadyRequest
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -99,6 +100,7 @@ class Assignment(Record):
     checks_program: bool = False
     stops_before: tuple[str, ...] = ()
     starts_soon: bool = False
+    ready: ReadyRequest | None = None
 
     @property
     def name(self) -> str:

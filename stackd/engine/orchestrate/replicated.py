@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.engine.orchestrate.fill import empty_slot, fill_slot, pending_task_budget
+from stackd.engine.slots.ready_answers import awaits_old_answers
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
 from stackd.engine.state.constraints import spread_values
@@ -32,6 +33,8 @@ def reconcile(slots: SlotSet) -> None:
     """
     draft, service = slots.draft, slots.service
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
+        return
+    if not service.settings.replicas and awaits_old_answers(draft, service):
         return
     tasks = slots.visible(draft.tasks_of_service(service.id))
     up = {slot_key(task) for task in tasks if task.desired <= TaskState.COMPLETE}

@@ -28,7 +28,7 @@ from stackd.engine.state.port_targets import lends_network, port_targets, routed
 from stackd.engine.state.routes import routers_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.engine.update.versions import earlier_version
+from stackd.engine.update.versions import version_of
 
 
 class _Inheritance(NamedTuple):
@@ -93,7 +93,7 @@ def _inherit(view: View, service: Service, spec: SpecDigest, before: Task | None
         return _Inheritance(own.names)
     if before is None:
         return _Inheritance(service.served_at_stop)
-    version = _version_of(service, before)
+    version = version_of(service, before)
     status = view.status_of(before.id)
     served = served_last(view, version, status)
     owed = served_at_start(view, version, status)
@@ -112,7 +112,7 @@ def awaited_ports(view: View, service: Service, task: Task) -> AwaitedPorts | No
     """Return the ports that a task waits for, or None if there are none."""
     if not (task.must_serve or task.may_serve) or lends_network(view, service):
         return None
-    version = _version_of(service, task)
+    version = version_of(service, task)
     if service.settings.ignores_ports or version.settings.ignores_ports:
         return None
     if is_inner_tier(view, version):
@@ -192,7 +192,3 @@ def guessed_delay(view: View, service: Service, task: Task) -> Duration:
     if awaited is None or (awaited.is_inner and is_checked(view, task)):
         return Duration(0)
     return awaited.longest_guess
-
-
-def _version_of(service: Service, task: Task) -> Service:
-    return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)

@@ -19,6 +19,7 @@ _ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED,
 _KIND_OF_CONDITION = {
     ConditionKind.FROZEN: CauseKind.FROZEN,
     ConditionKind.PAUSED: CauseKind.UPDATE_FAILED,
+    ConditionKind.READY: CauseKind.UPDATE_FAILED,
     ConditionKind.GIVEN_UP: CauseKind.NOT_RESTARTED,
     ConditionKind.TURN: CauseKind.DEPENDENCY,
 }

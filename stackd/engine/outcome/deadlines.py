@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
+from stackd.engine.orchestrate.ready_requests import answer_delay
 from stackd.engine.orchestrate.served_ports import guessed_delay, is_unreachable
 from stackd.engine.outcome.absent_data import awaits_data_nodes, services_whose_data_returns
 from stackd.engine.slots.canary_state import unfinished_canary
@@ -37,6 +38,7 @@ from stackd.engine.state.task_waits import EXCUSED, has_data_error, has_excused_
 from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary
+from stackd.engine.update.check_failures import find_failing_task
 from stackd.engine.update.rollout import act_on_failure, describe_blocking_task, put_rollout
 from stackd.engine.update.standby import hand_over
 from stackd.spec.stack import FailureAction, RestartCondition
@@ -82,6 +84,8 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
         return False
     if is_ready_to_stop(draft, service) or databases_holding_update(draft, service):
         return False
+    if find_failing_task(draft, service) is not None:
+        return False  # its time counts from its first error
     if unfinished_canary(draft, service) is None and hand_over(draft, service, rollout):
         return True
     detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"
@@ -146,7 +150,7 @@ def _deadline_after(view: View, service: Service, progress_at: Instant) -> Insta
         elif status.state is TaskState.SHUTDOWN and (status.started_at or status.running_at):
             start = max(start, min(granted, status.at))
     new_tasks = (task for slot in slots for task in slot.live if task.spec == service.spec)
-    delays = (guessed_delay(view, service, task) for task in new_tasks)
+    delays = (Duration(guessed_delay(view, service, task) + answer_delay(view, service, task)) for task in new_tasks)
     start = after(start, max(delays, default=Duration(0)))  # a guess must not fail a release
     due = after(start, allowed)
     for slot in slots if active_rollout(view, service) is not None else ():

@@ -33,6 +33,7 @@ class Symptom(enum.IntEnum):
     EXITED = enum.auto()
     """It ended with exit code 0, although it is not a job."""
     NOT_LISTENING = enum.auto()
+    FAILING_REQUEST = enum.auto()
     FAILING_CHECK = enum.auto()
     FAILED = enum.auto()
 
@@ -58,9 +59,13 @@ def _symptom(task: Task, status: TaskStatus) -> Symptom | None:
             return Symptom.FAILING_CHECK
         case TaskState.STARTING if status.missing_ports:
             return Symptom.NOT_LISTENING
+        case TaskState.STARTING if status.answer is not None:
+            return Symptom.FAILING_REQUEST if status.answer.fails else None
         case TaskState.STARTING if status.pid:
             return Symptom.NOT_CHECKED
-        case TaskState.RUNNING if status.last_lines:
+        case TaskState.RUNNING if status.answer is not None and status.answer.errors_since:
+            return Symptom.FAILING_REQUEST
+        case TaskState.RUNNING if status.last_lines and status.answer is None:
             return Symptom.UNFINISHED
         case TaskState.COMPLETE if not task.iteration:
             return Symptom.EXITED

@@ -26,6 +26,7 @@ from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.members import describe_override, describe_wait
 from stackd.engine.slots.readiness import consecutive_failures, is_confirmed, ready_at, stable_at
+from stackd.engine.slots.ready_answers import awaits_answers, rejection_cause
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
@@ -80,6 +81,7 @@ class ConditionKind(enum.StrEnum):
     TURN = "turn"
     STOPPED = "stopped"
     UNREACHABLE = "unreachable"
+    READY = "ready"
 
 
 class ServiceCondition(NamedTuple):
@@ -174,6 +176,10 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return worst.resolve()
     if nodes := unreachable_nodes(view, service):
         return _unreachable(view, service, "no entry node reaches its tasks", nodes)
+    if awaits_answers(view, service):
+        return ServiceCondition(PROGRESSING, ConditionKind.READY, "waiting for the stack's `x-stackd.ready` requests to pass")
+    if cause := rejection_cause(view, service):
+        return ServiceCondition(FAILED, ConditionKind.READY, "release failed", cause)
     return None
 
 

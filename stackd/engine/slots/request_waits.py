@@ -44,7 +44,9 @@ def connections_wait(view: View, service: Service) -> bool:
 
 def serves(view: View, task: Task) -> bool:
     """Return True if a task takes traffic on all the ports that it must serve."""
-    return takes_traffic(view, task) and not view.status_of(task.id).missing_ports and not is_loading(view, task)
+    status = view.status_of(task.id)
+    has_listened = status.answer is not None or not is_loading(view, task)  # its node asks it only afterwards
+    return takes_traffic(view, task) and not status.missing_ports and has_listened
 
 
 def _is_expected(view: View, service: Service, slot: Slot, task: Task) -> bool:

@@ -37,4 +37,7 @@ LEVEL_8_SPECS = "specs-level-8"
 LEVEL_9_SPECS = "specs-level-9"
 """Feature flag of nodes that know the fields of feature level 9 in task specs, assignments and routes."""
 
-SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS, 9: LEVEL_9_SPECS}
+LEVEL_10_SPECS = "specs-level-10"
+"""Feature flag of nodes that know the fields of feature level 10 in task specs, assignments and routes."""
+
+SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS, 9: LEVEL_9_SPECS, 10: LEVEL_10_SPECS}

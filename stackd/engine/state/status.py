@@ -16,6 +16,7 @@ from stackd.engine.state.canary import Canary
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, DataMount, FoundCopy
 from stackd.engine.state.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.pending import PENDING_LEVEL, SyncProgress
+from stackd.engine.state.ready_checks import READY_LEVEL, ReadyAnswer
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -164,6 +165,8 @@ class TaskStatus(Record, tag="task-status"):
     """The stack file keys of the limits that the task runs without, because its node's kernel can't enforce them."""
     never_ran: Annotated[bool, since(9)] = False
     """True if the task has FAILED at its start, and its node knows that the program was never executed."""
+    answer: Annotated[ReadyAnswer | None, since(READY_LEVEL)] = None
+    """The last result of the request of `x-stackd.ready`."""
 
     @property
     def has_failed(self) -> bool:

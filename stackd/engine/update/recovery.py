@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from stackd.base.time import MINUTE, Duration, after
 from stackd.engine.slots import readiness
+from stackd.engine.slots.ready_answers import rejection_cause
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
@@ -19,6 +20,8 @@ RECOVERY_PROOF = Duration(MINUTE)
 def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> None:
     """End a paused rollout whose replicas have all recovered, and set timers for those that may have later."""
     if not rollout.may_recover or not replicas or any(replica.old for replica in replicas):
+        return
+    if rejection_cause(slots.draft, slots.service):
         return
     recovered = [_has_recovered(slots, rollout, replica) for replica in replicas]
     if not all(recovered):

@@ -12,6 +12,7 @@ from stackd.engine.slots.dependent_waits import awaited_dependents, waits_for_de
 from stackd.engine.slots.entry_reach import would_cut_off
 from stackd.engine.slots.health_checks import is_checked
 from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.ready_answers import awaits_old_answers
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
@@ -51,7 +52,8 @@ class Turns:
         outdated = [one for one in replicas if one.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
         outdated.sort(key=lambda one: (one.fitness, one.fitness is Fitness.SERVING or not is_missing(draft, one)))
-        self._start_turns(outdated)
+        if not awaits_old_answers(draft, self._service):
+            self._start_turns(outdated)
         waiting = [one for one in outdated if one.phase is Phase.OUTDATED]
         down = (one.new for one in replicas if one.new and one.is_switching and not one.is_up)
         if unaccepted := [task for task in down if draft.status_of(task.id).state <= TaskState.ASSIGNED]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
+from stackd.engine.slots.ready_answers import is_in_doubt
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
 from stackd.engine.slots.start_ports import remember_start_ports
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
@@ -26,7 +27,7 @@ def has_worked(view: View, service: Service) -> bool:
     """
     if service.has_worked or service.spec not in view.specs:
         return service.has_worked
-    if has_only_crashed(view, service):
+    if has_only_crashed(view, service) or is_in_doubt(view, service):
         return False
     wanted = DesiredSpec(view, service)
     tasks = view.tasks_of_service(service.id)
@@ -109,6 +110,11 @@ def earlier_version(service: Service, task: Task) -> PreviousSpec | None:
     if task.spec == service.spec:
         return None
     return version_with_spec(service, task.spec)
+
+
+def version_of(service: Service, task: Task) -> Service:
+    """Return the service with the spec and the settings of one of its tasks."""
+    return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
 
 
 def version_with_spec(service: Service, spec: SpecDigest) -> PreviousSpec | None:

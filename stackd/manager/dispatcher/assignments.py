@@ -19,6 +19,7 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent, Spec
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
+from stackd.engine.orchestrate.ready_requests import ready_request
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.readiness import confirmation_time, is_proven
@@ -305,6 +306,7 @@ class NodeAssignments:
             unlimited_pids=bool(service and service.settings.unlimited_pids and row and not row.spec.limits.pids),
             is_untried=self._is_untried(service, task),
             awaited=self._awaited(service, task),
+            ready=ready_request(self._view, service, task) if service else None,
             confirm_after_ns=self._confirmation_time(service, task),
             checks_host=checks_host,
             checks_program=checks_program,

@@ -27,6 +27,7 @@ from stackd.engine.admit.inputs import (
     Reply,
     ReportCopies,
 )
+from stackd.engine.orchestrate.ready_requests import tasks_with_stale_requests
 from stackd.engine.slots.finishing import dependent_finishers
 from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.slots.stranded import is_tied_to_node
@@ -251,6 +252,8 @@ class Dispatcher:
         if any(isinstance(row, Service) and row.stop for row in changes.puts):
             for session in self._sessions.values():  # any node may keep a task of it on a disputed copy
                 session.touch_volumes()
+        for task in tasks_with_stale_requests(self._view, changes.puts):
+            self._touch(task.node_id, task.id)
         self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_data_of(row for row in changes.puts if isinstance(row, Service))
         for table, key in changes.deletes:

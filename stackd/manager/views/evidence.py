@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_binary_size
 from stackd.engine.outcome.failure_evidence import Symptom, Witness, find_witness, output_of
+from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.readiness import stable_at
 from stackd.engine.slots.slots import is_live, slots_of
 from stackd.engine.state.inner_ports import is_inner_tier
@@ -19,6 +20,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH, RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT
 from stackd.manager.views.ports import UNSERVED_PORT, advice_on_inner_ports, advice_on_ports
+from stackd.manager.views.ready_answers import advice_on_answer
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.tasks import task_name
 
@@ -95,6 +97,10 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
             else:
                 then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
             then += f"; {PORT_RULE_SWITCH}"
+        case Symptom.FAILING_REQUEST if status.answer is not None:
+            what, why, then = "is not ready", f"it {status.answer.describe()}", advice_on_answer(service)
+            if status.answer.status:
+                kind = ConditionKind.READY.value
         case Symptom.NOT_CHECKED:
             what, why, then = "is waiting for its health check", "no check has finished yet", logs
         case Symptom.UNFINISHED:

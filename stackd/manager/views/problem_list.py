@@ -45,6 +45,7 @@ from stackd.manager.views.problems import (
     stack_problems,
 )
 from stackd.manager.views.pushed_images import pushed_image_problems
+from stackd.manager.views.ready_answers import answer_problems
 from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.remains import failed_revert_problems, revert_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
@@ -64,6 +65,7 @@ class Finder(NamedTuple):
 
 
 FINDERS = (
+    ("declared requests", answer_problems),
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),

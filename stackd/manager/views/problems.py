@@ -314,6 +314,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case ConditionKind.PAUSED:
             hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
             return with_port_switch(view, service, f"{hint}; {again}")
+        case ConditionKind.READY:
+            return f"deploy a version that works, or roll back with `stackd rollback {service.stack}`"
         case ConditionKind.UNREACHABLE:
             return "open the path between the nodes as `stackd status` explains, or place the service on another node"
         case ConditionKind.TURN if any(blocker.error for blocker in update_blockers(view, service)):

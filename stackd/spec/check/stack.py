@@ -9,6 +9,7 @@ from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
 from stackd.spec.check.jobs import check_jobs
 from stackd.spec.check.ports import check_ports
+from stackd.spec.check.ready import check_ready
 from stackd.spec.check.rehearsal import check_rehearsal
 from stackd.spec.check.routes import check_routes
 from stackd.spec.check.service import check_service
@@ -27,6 +28,7 @@ def check(document: StackDocument, stack: str, problems: PathProblems, suffix: s
     for service in document.services.values():
         _check_scoped_name(stack, service.name, document.services, suffix, problems)
         check_service(service, problems, document)
+        check_ready(service, problems)
     check_ports(document.services.values(), problems)
     check_routes(document.services.values(), problems)
     check_volumes(document, problems)

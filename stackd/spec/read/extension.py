@@ -22,6 +22,7 @@ from stackd.spec.read.defaults import read_defaults
 from stackd.spec.read.rehearsal import read_rehearsal
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.run import read_run
+from stackd.spec.ready import ReadyDocument, ready_path
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.value import Fields, Value
@@ -70,6 +71,7 @@ def read_service_extension(value: Value) -> Extension:
         omit=fields.read("omit", _omit, None),
         routes=routes,
         confirm=confirm,
+        ready=fields.read("ready", _ready, None),
         stops_before=fields.read("stops_before", Value.distinct_texts, None),
     )
 
@@ -81,6 +83,17 @@ def _omit(value: Value) -> OmitDocument:
     return OmitDocument(
         ports=tuple(Located(item.path, item.integer(1, LARGEST_PORT), item.node) for item in ports),
         volumes=tuple(Located(item.path, item.text(), item.node) for item in volumes),
+    )
+
+
+def _ready(value: Value) -> ReadyDocument:
+    """Read `ready`: a path, or a mapping with a path and a port."""
+    if not value.is_mapping():
+        return ReadyDocument(path=value.parsed(ready_path, ""))
+    fields = value.fields(keys.READY)
+    return ReadyDocument(
+        path=fields.read("path", lambda field: field.parsed(ready_path, ""), ""),
+        port=fields.read("port", lambda field: field.integer(1, LARGEST_PORT), 0),
     )
 
 

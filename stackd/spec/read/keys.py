@@ -154,7 +154,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup confirm omit on_failure route stops_before",
+    " backup confirm omit on_failure ready route stops_before",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
@@ -166,6 +166,8 @@ SERVICE_EXTENSION = _keys(
 UPDATE_EXTENSION = _keys(
     "progress_deadline canary finish_time group members max_crashes switch_at_once unless_data unless_silent wait_for_ports"
 )
+
+READY = _keys("path port")
 
 CANARY = _keys("tasks time then")
 

@@ -246,6 +246,12 @@ class ServiceSettings(Record):
     """The short names of the dependencies, such as databases, that wait for this service if both stop."""
     switches_at_once: Annotated[bool, since(10)] = False
     """A start-first task gets all new requests of its predecessor once it is ready (`engine.state.traffic`)."""
+    ready_path: Annotated[str, since(10)] = ""
+    """The path that a new task must answer (`engine.orchestrate.ready_requests`)."""
+    ready_port: Annotated[int, since(10)] = 0
+    """The port for that request. With 0 it is the route's."""
+    ready_deadline_ns: Annotated[Duration | None, since(10)] = None
+    """The `progress_deadline` of a service with that path, if its file has one."""
 
     @property
     def returns_with_release(self) -> bool:

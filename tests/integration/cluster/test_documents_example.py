@@ -29,6 +29,8 @@ BACKUP = "backup: {schedule: '0 3 * * *'}"
 FAILS_SLOWLY = (EXAMPLE / "documents/wsgi.py").read_text() + "import time; time.sleep(6); import missing_module\n"
 FAILS_QUICKLY = "import time; time.sleep(1); import missing_module\n"
 """Within the 3 seconds in which a server that listens before it loads gets no requests."""
+FAILS_LATE = "import time; time.sleep(10); import missing_module\n"
+ANSWERS_500 = "def application(environ, respond):\n    raise KeyError('PAYMENT_KEY')\n"
 
 
 @pytest.fixture
@@ -187,10 +189,11 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
             returned = {("gunicorn", "2"), ("celery", "2")}
             with visitor(site):
                 commit(version)
-                site.run("sync", "--wait", code=6)
+                result = site.run("sync", "--wait", code=6)
                 site.cluster.eventually(lambda: running_versions(secret_key) == returned, "only version 2 runs", 120)
             assert "Version 2," in request(site)
             assert running_versions(secret_key) == returned
+            return result.out + result.err
 
         for build in (applications.postgres_image, applications.redis_image, applications.nginx_image):
             push(build())
@@ -198,6 +201,8 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
         push(release_image(2))
         push(release_image(3, wsgi=FAILS_SLOWLY))
         push(release_image(4, wsgi=FAILS_QUICKLY))
+        push(release_image(5, wsgi=FAILS_LATE))
+        push(release_image(6, wsgi=ANSWERS_500))
         site.run("secret", "keygen")
         commit(1)
         site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
@@ -218,3 +223,15 @@ def test_good_and_broken_release_lose_nothing_and_leave_one_version(tmp_path, ex
         stack_file = folder / "compose.yaml"
         stack_file.write_text(stack_file.read_text().replace(" --preload ", " "))
         assert_rolled_back_without_a_loss(4)
+
+        declared = "ready: {path: /, port: 8000}\n      volumes: {shared:"
+        stack_file.write_text(stack_file.read_text().replace("volumes: {shared:", declared))
+        assert "missing_module" in assert_rolled_back_without_a_loss(5)
+        output = assert_rolled_back_without_a_loss(6)
+        assert "documents_web.1 answers GET / with status 500" in output
+        assert "PAYMENT_KEY" in output
+
+        with visitor(site):
+            commit(1)
+            site.run("sync", "--wait")
+            assert running_versions(secret_key) == {("gunicorn", "1"), ("celery", "1")}

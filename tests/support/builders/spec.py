@@ -153,6 +153,7 @@ services:
       drain: start-first
       executor: process
       stops_before: [db]
+      ready: {path: /up, port: 8080}
       hold_connections: false
       on_failure: keep
       update: {progress_deadline: 1h, group: web, members: with-data, max_crashes: 3, unless_data: [update_config.order],

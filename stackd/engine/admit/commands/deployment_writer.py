@@ -252,6 +252,7 @@ class DeploymentWriter:
                 stop=present.stop if present else None,
                 data=stack_data(draft, manifest.name),
                 repositories=present.repositories if present else (),
+                release_check=present.release_check if present else None,
             )
         )
         kind = "stack.changed" if present else "stack.created"

@@ -6,6 +6,7 @@ after it. They all count as removed: their names are free, and they claim nothin
 cannot run side by side.
 
 A removed job stays in the same way until its running attempts have ended, with the removed services that it depends on.
+Any removed service stays until the stack's old version has answered the request of `x-stackd.ready`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.engine.schedule.stuck_tasks import PERSISTENT_FAILURE_CODES
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.job_attempts import running_attempts
+from stackd.engine.slots.ready_answers import awaits_old_answers, declared_path
 from stackd.engine.slots.slots import is_down, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
@@ -35,7 +37,8 @@ def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:
         return
     remaining = _Remaining(draft)
     for group in _by_stack(rows):
-        if remaining.can_run_beside(group) and any(map(remaining.is_awaited, group)):
+        is_checked = any(map(declared_path, draft.services_of_stack(group[0].stack)))
+        if remaining.can_run_beside(group) and (is_checked or any(map(remaining.is_awaited, group))):
             for service in group:
                 draft.put(msgspec.structs.replace(service, keeps_serving=True))
 
@@ -89,7 +92,7 @@ def _unneeded(view: View, remaining: _Remaining, group: list[Service]) -> list[S
     """
     if not remaining.can_run_beside(group):
         return group
-    if any(map(remaining.is_awaited, group)):
+    if any(remaining.is_awaited(service) or awaits_old_answers(view, service) for service in group):
         return []
     if routed := [service for service in group if routes_of(view, service)]:
         return routed

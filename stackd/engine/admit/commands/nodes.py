@@ -12,6 +12,7 @@ from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.commands.rehearsal_output import withhold_output
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.slots.ready_answers import dated_answer
 from stackd.engine.slots.reported_data import record_reported_data
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.start_ports import start_ports_after
@@ -203,6 +204,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         return False  # the task has not been assigned to this node yet
     reported = withhold_output(draft, task, reported)
     reported = msgspec.structs.replace(reported, start_ports=start_ports_after(draft, task, before, reported))
+    if reported.answer is not None:
+        reported = msgspec.structs.replace(reported, answer=dated_answer(before.answer, reported.answer, draft.now))
     if reported.state is before.state:
         is_news = (bool(reported.pid), bool(reported.failed_check)) != (bool(before.pid), bool(before.failed_check))
         if is_news and (row := draft.specs.get(task.spec)) is not None and (row.spec.lifecycle or row.spec.keeps_unhealthy):
@@ -210,6 +213,8 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         if reported.serves_early and not before.serves_early:
             dirty.mark_slot(task.service_id, slot_key(task))  # its dependents may start
         if reported.lacks_image != before.lacks_image or reported.unconfirmed_ns < before.unconfirmed_ns:
+            dirty.mark_slot(task.service_id, slot_key(task))
+        if reported.answer != before.answer:
             dirty.mark_slot(task.service_id, slot_key(task))
         if reported.listeners != before.listeners and (service := draft.services.get(task.service_id)) and service.next:
             dirty.mark_waiting([service.id])  # its queued version may wait for a port
@@ -288,6 +293,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         start_ports=reported.start_ports,
         missing_ports=reported.missing_ports,
         serves_early=reported.serves_early,
+        answer=reported.answer,
         check_interval_ns=reported.check_interval_ns,
         checked_since=_checked_since(draft, before, reported),
     )

@@ -29,7 +29,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import ENTRY_LABEL, Service
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_10_SPECS
 from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
@@ -90,9 +90,22 @@ def check_service(view: View, name: str, spec: TaskSpec, settings: ServiceSettin
     """
     if settings.canary is not None and (present is None or present.submitted.settings.canary is None):
         check_entry_nodes(view, name)
+    if settings.ready_path and (present is None or not present.submitted.settings.ready_path):
+        _check_nodes_can_ask(view, name)
     if found := list(invalid_in_service(spec, settings)):
         known = set(_invalid_in_stored(view, present)) if present is not None else ()
         _refuse(f"service {name}", (one for one in found if one not in known))
+
+
+def _check_nodes_can_ask(view: View, name: str) -> None:
+    """Raise Refusal if a node would ignore `x-stackd.ready`. One that is down may return with the same version."""
+    for status in view.node_statuses.values():
+        description = status.description
+        if description.executors and LEVEL_10_SPECS not in description.features:
+            message = f"x-stackd.ready of {name} needs a newer version of stackd on the node {description.hostname}"
+            raise Refusal(
+                "cluster.upgrading", message, "upgrade or remove that node; `stackd node ls -o wide` shows the versions"
+            )
 
 
 def _invalid_in_stored(view: View, service: Service) -> Iterator[InvalidValue]:

@@ -14,6 +14,7 @@ from stackd.engine.state.data_operations import StackData
 from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model.cluster import DOCKER_API_LEVEL
+from stackd.engine.state.ready_checks import READY_LEVEL, ReleaseCheck
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
 from stackd.engine.state.stops import DataAtStop, Stop
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
@@ -58,6 +59,7 @@ class Stack(Record, tag="stack"):
     """The remotes of the git repository that it was last applied from, or the path of one without remotes."""
     loose_pins: Annotated[Pairs, since(10)] = ()
     """The services and keys that only the `defaults` line pins (`spec.loose_pins`)."""
+    release_check: Annotated[ReleaseCheck | None, since(READY_LEVEL)] = None
 
     @property
     def key(self) -> str:

@@ -1,0 +1,135 @@
+"""Decides when a failing `x-stackd.ready` request fails a release, and takes the failure actions (design/080)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
+
+from stackd.base.time import Instant, after
+from stackd.engine.slots.canary_state import unfinished_canary
+from stackd.engine.slots.dependencies import dependencies_of, desired_task_count, reachable
+from stackd.engine.slots.readiness import ready_at
+from stackd.engine.slots.ready_answers import answer_of, declared_path, must_pass, ready_tasks
+from stackd.engine.slots.rollout_state import active_rollout
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import is_finished, is_live, is_lost, slots_of
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.ready_checks import ERROR_WAIT, ReadyAnswer, ReleaseCheck
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import RolloutState
+from stackd.engine.state.view import View
+from stackd.engine.update.canary import fail_canary
+from stackd.engine.update.rollout import act_on_failure, put_rollout, start_rollout
+from stackd.spec.stack import FailureAction, UpdateConfig
+
+
+class FailingTask(NamedTuple):
+    """A new task that answers 5xx. It fails its release at `due`, which is 0 while it has no limit."""
+
+    task: Task
+    answer: ReadyAnswer
+    due: Instant
+
+
+def find_failing_task(view: View, service: Service) -> FailingTask | None:
+    """Return the task of an update that has answered 5xx for longest. While a dependency is down, return None, and
+    leave it to the progress deadline.
+    """
+    if not declared_path(service) or active_rollout(view, service) is None:
+        return None
+    failing = []
+    for task in view.each_task_of_service(service.id):
+        answer = answer_of(view, service, task)
+        is_starting = view.status_of(task.id).state is TaskState.STARTING and is_live(task) and not is_lost(view, task)
+        if is_starting and answer is not None and answer.errors_since and must_pass(view, service, task):
+            failing.append((task, answer))
+    if not failing:
+        return None
+    task, answer = min(failing, key=lambda pair: (pair[1].errors_since, pair[0].id))
+    dependencies = reachable(service, partial(dependencies_of, view))
+    if any(active_rollout(view, dependency) for dependency in dependencies):
+        return FailingTask(task, answer, Instant(0))  # that update has a deadline of its own
+    since = _unhindered_since(view, service, dependencies)
+    if since is None:
+        return None
+    return FailingTask(task, answer, failure_time(service, max(since, answer.errors_since)))
+
+
+def _unhindered_since(view: View, service: Service, dependencies: Sequence[Service]) -> Instant | None:
+    """Return the time since which a service's update has run and all its dependencies have been ready, or None."""
+    rollout = view.rollouts.get(service.id)
+    times = [rollout.started_at] if rollout is not None else []
+    for dependency in dependencies:
+        if dependency.iteration or not desired_task_count(view, dependency):
+            continue
+        slots = slots_of(view, dependency).values()
+        if slots and all(is_finished(view, slot) for slot in slots):
+            continue
+        tasks = list(ready_tasks(view, dependency))
+        if not tasks or dependency.next is not None:
+            return None
+        times += [ready_at(view, task) for task in tasks if task.failures <= 1]  # a crash loop would excuse it for ever
+    return max(times, default=Instant(0))
+
+
+def failure_time(asked: Service, since: Instant, tiers: Sequence[Service] = ()) -> Instant:
+    """Return the time at which failures that began at `since` fail a release, or 0 if the file sets no limit.
+
+    The `progress_deadline` of the asked service decides, or else the longest of the changed `tiers`.
+    """
+    limits = {tier.settings.update.progress_deadline_ns for tier in tiers} - {UpdateConfig().progress_deadline_ns}
+    if asked.settings.ready_deadline_ns is not None:
+        limits = {asked.settings.ready_deadline_ns}
+    if 0 in limits:
+        return Instant(0)
+    return after(since, max(limits, default=ERROR_WAIT))
+
+
+def describe_answer(service: Service, task: Task, answer: ReadyAnswer) -> str:
+    return f"{task_name(service, task)} {answer.describe()}"
+
+
+def fail_update(draft: Draft, service: Service, failing: FailingTask) -> None:
+    """Take the failure action of the update or canary whose task keeps answering 5xx."""
+    rollout = active_rollout(draft, service)
+    if rollout is None:
+        return
+    cause = describe_answer(service, failing.task, failing.answer)
+    if unfinished_canary(draft, service) is not None:
+        fail_canary(draft, service, rollout, f"its canary {cause}", failing.task)
+        return
+    rollout = put_rollout(
+        draft,
+        rollout,
+        failed=(*rollout.failed, failing.task.id),
+        failed_slots=(*rollout.failed_slots, slot_key(failing.task)),
+        progress_at=draft.now,
+    )
+    act_on_failure(draft, service, rollout, _failure_action(service), cause)
+
+
+def has_replaced_tasks(view: View, check: ReleaseCheck, tier: Service) -> bool:
+    """Return True if a tier has completed an update for a release, and still runs that version."""
+    rollout = view.rollouts.get(tier.id)
+    if rollout is None or rollout.state is not RolloutState.COMPLETED or rollout.completed_at < check.started_at:
+        return False
+    return rollout.target == tier.spec and tier.next is None and tier.stop is None
+
+
+def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
+    """Take a tier's failure action. Its completed update is final, so another one records the failure."""
+    total = desired_task_count(draft, tier)
+    action = _failure_action(tier)
+    if tier.previous is not None and tier.previous.spec == tier.spec:
+        action = FailureAction.PAUSE  # a rollback would undo only a later change of its settings
+    reopened = start_rollout(draft, tier, RolloutState.UPDATING, "update reopened", total=total)
+    act_on_failure(draft, tier, put_rollout(draft, reopened, done=total), action, cause)
+
+
+def _failure_action(service: Service) -> FailureAction:
+    """Return the service's failure action. A task that isn't ready keeps its turn, so its update can't continue."""
+    action = service.settings.update.failure_action
+    return FailureAction.PAUSE if action is FailureAction.CONTINUE else action

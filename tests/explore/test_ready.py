@@ -1,0 +1,350 @@
+"""What users and visitors see of releases with `x-stackd.ready`. Answers come from the programs that really run."""
+
+import asyncio
+import json
+from unittest import mock
+
+import pytest
+
+from stackd.engine.slots.request_waits import serves
+from stackd.engine.state.ready_checks import ReadyAnswer
+from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.simulator.loop import run
+
+PROGRAMS = {
+    **dict.fromkeys(("app", "errors", "hangs", "warms", "proxy"), Program(ports=(8000,))),
+    "slow": Program(ports=(8000,), load_seconds=100),
+    "worker": Program(),
+}
+WARM_UP_SECONDS = 40
+CAUSE = "shop_web.1 answers GET /up with status 500"
+
+
+class Site(ProgramCluster):
+    """`errors` answers 500, `warms` does so at first, and `proxy` answers 502 unless a task of `back` works."""
+
+    def __init__(self):
+        super().__init__(PROGRAMS, nodes=1)
+        self.has_outage = False
+        self.requests = []
+        self.seen = set()
+
+    def status_of(self, process):
+        program = process.container.image.partition(":")[0]
+        if program == "hangs" or not self.is_working(process):
+            return 0
+        if program == "proxy":
+            return 200 if 200 in map(self.status_of, self.serving("back")) else 502
+        is_cold = program == "warms" and self.now() < process.started_at + WARM_UP_SECONDS
+        return 500 if program == "errors" or is_cold or self.has_outage else 200
+
+    async def ask(self, controller, _handle, request, _addresses):
+        process = self._processes[controller._context.id]
+        self.requests.append((process.service, request))
+        status = self.status_of(process)
+        if status == 500:
+            process.container.lines.append((self.simulated.view.now, b"KeyError: 'SECRET_KEY'"))
+        await asyncio.sleep(30 if process.container.image.startswith("hangs") else 0.01)
+        return ReadyAnswer(path=request.path, asked_at=request.asked_at, status=status, error="" if status else "no response")
+
+    def of(self, name):
+        return [process for process in self.processes() if process.service == f"shop_{name}"]
+
+    def images(self, name="web"):
+        return [process.container.image for process in self.of(name)]
+
+    def serving(self, name):
+        view = self.simulated.view
+        return [process for process in self.of(name) if serves(view, view.tasks.get(process.container.task_id))]
+
+    async def visit(self):
+        while True:
+            self.seen.update(map(self.status_of, self.serving("web")))
+            await asyncio.sleep(0.25)
+
+    async def expect(self, code, command):
+        began = self.now()
+        result = await command
+        assert result.exit_code == code, result.output
+        result.seconds = self.now() - began
+        return result
+
+    async def apply(self, text, *options, code=0):
+        return await self.expect(code, self.run_on_file("apply", text, "--yes", *options))
+
+
+def stack(image, line="1.3", *, others=None, keys=None, ready="/up", **extension):
+    web = {"image": image, "x-stackd": {"route": "shop.example.com:8000", **extension}, **(keys or {})}
+    if ready:
+        web["x-stackd"]["ready"] = ready
+    return json.dumps({"x-stackd": {"defaults": line} if line else {}, "services": {"web": web, **(others or {})}})
+
+
+def tiers(back, line="1.3", front="proxy:1", **extension):
+    others = {"back": {"image": back, "expose": [8000], "x-stackd": extension}}
+    return stack(front, line, others=others, keys={"depends_on": ["back"]})
+
+
+def play(first, story):
+    async def main():
+        site = Site()
+        with mock.patch("stackd.agent.tasks.ready_probe.ask", site.ask):
+            async with site.running():
+                site.first = await site.apply(first)
+                visitor = asyncio.create_task(site.visit())
+                try:
+                    await story(site)
+                finally:
+                    visitor.cancel()
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"keys": {"deploy": {"replicas": 3}}}, {"keys": {"healthcheck": {"test": "true"}}}, {"update": {"canary": True}}],
+    ids=["one", "three", "healthy", "canary"],
+)
+def test_a_release_that_answers_500_gets_no_visitor_and_fails_after_a_minute(options):
+    async def story(site):
+        old = site.of("web")
+        released = await site.apply(stack("errors:2", **options), code=6)
+        assert 60 < released.seconds < 80
+        assert CAUSE in released.output
+        assert "KeyError: 'SECRET_KEY'" in released.output
+        (evidence,) = (evidence for revision in site.simulated.view.revisions.values() for evidence in revision.evidence)
+        assert "KeyError: 'SECRET_KEY'" in evidence.last_lines
+        assert (site.of("web"), site.seen) == (old, {200})
+
+    play(stack("app:1", **options), story)
+
+
+@pytest.mark.parametrize("seconds", [20, 600])
+def test_a_progress_deadline_in_the_file_replaces_the_minute(seconds):
+    async def story(site):
+        text = stack("errors:2", update={"progress_deadline": f"{seconds}s"})
+        released = await site.apply(text, "--timeout", "20m", code=6)
+        assert seconds < released.seconds < seconds + 20
+
+    play(stack("app:1", ready=None), story)
+
+
+def test_a_task_that_never_answers_fails_at_the_deadline():
+    async def story(site):
+        released = await site.apply(stack("hangs:2", update={"progress_deadline": "90s"}), code=6)
+        assert "does not answer GET /up" in released.output
+        assert 90 < released.seconds < 110
+        assert site.seen == {200}
+
+    play(stack("app:1"), story)
+
+
+def test_a_good_release_takes_as_long_as_without_the_key_and_the_requests_end_with_it():
+    async def story(site):
+        without = await site.apply(stack("app:2", ready=None))
+        released = await site.apply(stack("app:3"))
+        assert released.seconds == pytest.approx(without.seconds, abs=1.5)
+        site.requests.clear()
+        await asyncio.sleep(60)
+        assert site.requests == []
+
+    play(stack("app:1", ready=None), story)
+
+
+def test_a_plan_foresees_no_wait_for_answers():
+    async def story(site):
+        plans = [await site.run_on_file("plan", stack("app:2", ready=ready), "-o", "json") for ready in (None, "/up")]
+        without, declared = ([line for line in plan.output.splitlines() if "seconds" in line] for plan in plans)
+        assert without
+        assert declared == without
+
+    play(stack("app:1", ready=None), story)
+
+
+def test_a_task_that_warms_up_gets_visitors_once_it_passes_also_after_a_restart_or_scaling():
+    async def story(site):
+        await site.apply(stack("warms:2"))
+        await site.expect(0, site.run("restart", "shop"))
+        await site.expect(0, site.run("service", "scale", "shop_web=2"))
+        assert (site.images(), site.seen) == (["warms:2"] * 2, {200})
+
+    play(stack("app:1"), story)
+
+
+def test_adding_changing_and_removing_the_key_replaces_no_task():
+    async def story(site):
+        old = site.of("web")
+        for ready in ("/up", {"path": "/other", "port": 8000}, None):
+            assert "x-stackd.ready" in (await site.run_on_file("plan", stack("app:1", ready=ready))).output
+            await site.apply(stack("app:1", ready=ready))
+            assert site.of("web") == old
+
+    play(stack("app:1", ready=None), story)
+
+
+def test_the_only_task_gets_visitors_but_fails_its_release_and_a_retry():
+    async def story(site):
+        released = await site.apply(stack("errors:2", ""), code=5)
+        assert CAUSE in released.output
+        (new,) = site.serving("web")
+        await asyncio.sleep(100)
+        assert site.serving("web") == [new]
+        await site.apply(stack("errors:2", ""), code=5)
+        await site.run("service", "resume", "shop_web")
+        await asyncio.sleep(100)
+        assert "update paused" in (await site.run("status")).output
+        await site.expect(0, site.run("rollback", "shop", "--yes"))
+        assert site.images() == ["app:1"]
+
+    play(stack("app:1", ""), story)
+
+
+def test_a_held_task_gets_visitors_when_its_predecessor_dies():
+    async def story(site):
+        await site.apply(stack("errors:2"), "--detach")
+        await asyncio.sleep(15)
+        old, new = site.of("web")
+        old.host.end(old.container, 1)
+        await asyncio.sleep(1)
+        assert site.serving("web") == [new]
+        await asyncio.sleep(90)
+        assert site.images() == ["app:1"]
+
+    play(stack("app:1"), story)
+
+
+def test_a_first_deployment_and_a_release_in_an_outage_only_warn():
+    async def story(site):
+        released = await site.apply(stack("errors:2"))
+        assert released.seconds < 20
+        for result in (site.first, released):
+            assert "shop_web answers GET /up with status 500" in result.output
+        assert "with status 500" not in (await site.apply(stack("app:3"))).output.rpartition("converged")[2]
+
+    play(stack("errors:1"), story)
+
+
+def test_an_old_version_that_hangs_delays_its_fix_only_briefly():
+    async def story(site):
+        assert (await site.apply(stack("app:2"))).seconds < 30
+
+    play(stack("hangs:1"), story)
+
+
+@pytest.mark.parametrize("delay", [0, 2], ids=["before the release", "during it"])
+def test_an_outage_of_a_version_that_once_passed_fails_no_release_and_its_warning_ends_with_it(delay):
+    async def story(site):
+        asyncio.get_running_loop().call_later(delay, setattr, site, "has_outage", True)
+        await site.apply(stack("app:2"))
+        assert "ready" in [problem["kind"] for problem in await site.problems()]
+        site.has_outage = False
+        await asyncio.sleep(35)
+        assert "ready" not in [problem["kind"] for problem in await site.problems()]
+
+    play(stack("app:1"), story)
+
+
+@pytest.mark.parametrize("command", ["rollback shop --yes", "service rollback shop_web", "restart shop"])
+def test_a_restart_or_rollback_that_fails_the_request_succeeds_and_waits_once(command):
+    options = {"keys": {"deploy": {"replicas": 3}}, "update": {"progress_deadline": "20s"}}
+
+    async def story(site):
+        await site.apply(stack("app:2", **options))
+        old = site.of("web")
+        asyncio.get_running_loop().call_later(2, setattr, site, "has_outage", True)
+        result = await site.expect(0, site.run(*command.split()))
+        assert result.seconds < 100
+        assert not any(process in old for process in site.of("web"))
+
+    play(stack("app:1", **options), story)
+
+
+@pytest.mark.parametrize("seconds", [2, 30])
+def test_a_second_bad_release_is_compared_with_the_version_before_both(seconds):
+    async def story(site):
+        await site.apply(tiers("errors:2"), "--detach")
+        await asyncio.sleep(seconds)
+        await site.apply(tiers("errors:3"), code=6)
+        await asyncio.sleep(30)
+        assert site.images("back") == ["app:1"]
+
+    play(tiers("app:1"), story)
+
+
+def test_an_inner_tier_is_asked_with_the_host_name_in_front_of_it():
+    ready = {"path": "/inner", "port": 8000}
+
+    async def story(site):
+        released = await site.apply(tiers("errors:2", ready=ready), code=6)
+        assert "shop_back.1 answers GET /inner with status 500" in released.output
+        assert site.seen == {200}
+        assert {(name, request.host, request.scheme, request.path) for name, request in site.requests} == {
+            ("shop_web", "shop.example.com", "https", "/up"),
+            ("shop_back", "shop.example.com", "https", "/inner"),
+        }
+
+    play(tiers("app:1", ready=ready), story)
+
+
+@pytest.mark.parametrize("command", ["apply", "service update"])
+def test_a_tier_that_breaks_the_unchanged_routed_service_is_rolled_back(command):
+    async def story(site):
+        front = site.of("web")
+        if command == "apply":
+            released = await site.apply(tiers("errors:2"), code=6)
+        else:
+            released = await site.expect(6, site.run("service", "update", "--image", "errors:2", "shop_back"))
+        assert "since the switch, shop_web.1 answers GET /up with status 502" in released.output
+        assert (site.serving("web"), site.images("back")) == (front, ["app:1"])
+
+    play(tiers("app:1"), story)
+
+
+def test_without_the_line_such_a_tier_stays_failed_until_its_fix_and_is_no_rollback_target():
+    async def story(site):
+        await site.apply(tiers("errors:2", ""), code=5)
+        await asyncio.sleep(100)
+        await site.apply(tiers("errors:2", ""), code=5)
+        await site.apply(tiers("app:3", ""))
+        await site.expect(0, site.run("rollback", "shop", "--yes"))
+        assert site.images("back") == ["app:1"]
+
+    play(tiers("app:1", ""), story)
+
+
+def test_a_paused_tier_recovers_when_the_request_passes_after_all():
+    async def story(site):
+        await site.apply(tiers("warms:2", "", update={"progress_deadline": "15s"}), code=5)
+        await asyncio.sleep(WARM_UP_SECONDS)
+        assert "paused" not in (await site.run("status")).output
+        assert site.simulated.view.stacks.get("shop").release_check is None
+
+    play(tiers("app:1", ""), story)
+
+
+@pytest.mark.parametrize("others", [{}, {"back": {"image": "app:1", "deploy": {"replicas": 0}}}], ids=["removed", "emptied"])
+def test_a_release_that_replaces_no_task_is_checked_too(others):
+    async def story(site):
+        await site.apply(stack("proxy:1", others=others), code=6)
+        await asyncio.sleep(20)
+        assert site.images("back") == ["app:1"]
+
+    play(stack("proxy:1", others={"back": {"image": "app:1"}}), story)
+
+
+def test_the_minute_begins_when_the_dependencies_are_ready():
+    async def story(site):
+        released = await site.apply(tiers("slow:2", "", front="proxy:2", update={"wait_for_ports": True}))
+        assert released.seconds > 100
+
+    play(tiers("app:1", ""), story)
+
+
+def test_the_key_is_refused_while_a_node_would_ignore_it():
+    async def story(site):
+        refused = await site.run_on_file("apply", stack("app:2"))
+        assert "x-stackd.ready of shop_web needs a newer version of stackd on the node" in refused.output
+        assert site.images() == ["app:1"]
+
+    with mock.patch("stackd.agent.node_describer.SPEC_FEATURES", {level: f"specs-level-{level}" for level in range(6, 10)}):
+        play(stack("app:1", ready=None), story)
