@@ -29,6 +29,7 @@ from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
 from stackd.gitops.stack_builds import daemon_variable_problems, unused_key_warnings, with_recipes
 from stackd.spec.digest import blob_digest
+from stackd.spec.encrypted_advice import INHERITED
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_document, load_stack, source_builds_in
@@ -36,7 +37,7 @@ from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.variables import SHADOWED, UNAVAILABLE
 
-_SOURCE_WARNINGS = ("spec.variable.unset", "spec.include.path", "environment.shared", SHADOWED, UNAVAILABLE)
+_SOURCE_WARNINGS = ("spec.variable.unset", "spec.include.path", "environment.shared", INHERITED, SHADOWED, UNAVAILABLE)
 """The warnings of stack files that a source reports. `stackd validate` shows the others."""
 
 

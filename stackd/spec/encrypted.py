@@ -10,13 +10,14 @@ from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import lines_of
 from stackd.spec.load_context import COMPOSE_FORMAT
 
+VARIABLE_TEMPLATE = re.compile(r'\{\{ variable "([^"]+)" ')
+"""Finds a value that `variables` has made, and the target of its secret."""
+
 _SOPS_MARKER = b"ENC[AES256_GCM,data:"
 _NAME = re.compile(r"[^\s\"\\\\{}=]+")
 _NO_NAME = re.compile(r"[^A-Za-z0-9_.-]+")
 _NAME_LENGTH = 16
-"""Maximum number of characters of an encrypted env file's path that go into the name of the secret generated for it. The full
-name, with the stack prefix, is limited to 64 characters.
-"""
+"""Maximum number of characters of an encrypted env file's path that go into the name of the secret generated for it."""
 
 _SECTION = re.compile(r"^(?:[ \t]*\"sops\"|sops)[ \t]*:", re.MULTILINE)
 _SERVICES = re.compile(r"^(?:[ \t]*\"services\"|services)[ \t]*:", re.MULTILINE)

@@ -114,12 +114,15 @@ class LoadedStack:
 
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
+    from stackd.spec.encrypted_advice import advise_on_missing_variables, warn_of_inherited_values
     from stackd.spec.resolve.stack import resolve
 
     loaded = load_document(text, around, overrides)
     builds = source_builds_in(loaded) if around.source_builds else builds_in(loaded.document)
     document = _with_built_images(loaded, builds) if around.builds else loaded.document
     resolved = resolve(document, loaded.around, loaded.sources, loaded.problems)
+    warn_of_inherited_values(resolved.spec, loaded.around, overrides, loaded.problems)
+    advise_on_missing_variables(around, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
     side_files = tuple(sorted(loaded.side_files | resolved.side_files))
     warnings = loaded.problems.warnings()

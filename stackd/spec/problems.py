@@ -6,7 +6,7 @@ error leaves no usable document. A semantic error leaves a document that can be 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import replace
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
@@ -79,6 +79,12 @@ class Problems:
     def caught(self, error: StackdError, position: Position | None) -> None:
         """Add an error raised by a value parser, using `position` if the error has none."""
         self.error(error.code, error.message, error.position or position, error.hint)
+
+    def extend_hints(self, codes: Container[str], advice: str) -> None:
+        """Append `advice` to the hints of the problems so far that have one of these codes."""
+        for identity, problem in self._kept.items():
+            if problem.code in codes:
+                self._kept[identity] = replace(problem, hint="; ".join(filter(None, (problem.hint, advice))))
 
     def _add(self, problem: Problem) -> object | None:
         """Record an error or warning and return its deduplication key, or None if it is a duplicate or too many are stored."""

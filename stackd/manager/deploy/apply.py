@@ -26,7 +26,13 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
-from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
+from stackd.manager.deploy.environments import (
+    as_preview,
+    deploy_environment,
+    inheritance_warnings,
+    preview_warnings,
+    takeover_warnings,
+)
 from stackd.manager.deploy.guessed_names import foreign_stack_warnings, repositories_to_store
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings
@@ -202,7 +208,9 @@ class DeployHandlers:
                 )
             finally:
                 abandoned.set()
-        warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks, KeyUser.of(caller)))
+        warnings = list(encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks, KeyUser.of(caller))))
+        if request.preview_ns and not (request.environment or request.suffix):
+            warnings += inheritance_warnings(request.stacks)
         previews = preview_warnings(copy.view, request.stacks) if request.preview_ns and not made.refused else ()
         foreign = {} if made.refused else foreign_stack_warnings(before, request)
         taken = () if made.refused else takeover_warnings(before, request.stacks, request.environment)

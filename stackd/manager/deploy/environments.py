@@ -14,6 +14,7 @@ from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.view import View
 from stackd.spec.compose_keys import effective_task
+from stackd.spec.encrypted_advice import encrypted_names, inheritance_message
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TLS_AUTO, ExternalKind, Mount, MountType, ServiceSpec, StackSpec, WhenLost
 
@@ -77,6 +78,14 @@ def takeover_warnings(before: View, stacks: Sequence[StackSpec], environment: st
                 message=f"the existing stack {row.name} becomes part of the environment {environment}, with its volumes",
                 hint=f"to run a copy beside the existing stack instead, use --suffix -{environment}",
             )
+
+
+def inheritance_warnings(stacks: Sequence[StackSpec]) -> Iterator[WarningView]:
+    """Yield the encrypted values of previews without an environment. With one, the loader has named them."""
+    for stack in stacks:
+        for path, names in encrypted_names(stack).items():
+            hint = "to give it values of its own, run `stackd secret edit .env.preview.enc`, and add --environment preview"
+            yield WarningView(message=inheritance_message(f"the preview {stack.name}", path, names), hint=hint)
 
 
 def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[WarningView]:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
-import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -25,7 +24,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.variable_values import VariableValues
 from stackd.security.keys import Purpose
-from stackd.spec.encrypted import split_key
+from stackd.spec.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
 
@@ -36,8 +35,6 @@ CACHE_SIZE = 4096
 """Maximum number of cached SOPS secrets, which are kept re-encrypted with the cluster's key. Decrypting a SOPS file takes about
 1 ms and would otherwise repeat at every poll of the git repository.
 """
-
-_VARIABLE_TEMPLATE = re.compile(r'\{\{ variable "([^"]+)" ')
 
 
 class KeyUser(NamedTuple):
@@ -157,7 +154,7 @@ def _reads_as_compose(container: ContainerSpec) -> bool:
 
 def env_file_secrets(container: ContainerSpec) -> set[str]:
     """Return the names of the secrets from which a container's environment variables are filled in."""
-    targets = {found[1] for variable in container.env if (found := _VARIABLE_TEMPLATE.search(variable))}
+    targets = {found[1] for variable in container.env if (found := VARIABLE_TEMPLATE.search(variable))}
     return {ref.source for ref in container.secrets if posixpath.basename(ref.target) in targets}
 
 

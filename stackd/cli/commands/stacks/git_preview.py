@@ -175,13 +175,24 @@ def _plain_passwords(root: Path, tree: GitTree, stacks: Sequence[LoadedStack]) -
         names = [name for name, value in values.items() if passwords_in(name, value) and not value.startswith(("/", "{{"))]
         if names:
             message = f"{path} is not ignored by git, and has what looks like a plain password in {', '.join(names)}"
-            source = root / path.removesuffix(ENCRYPTED_SUFFIX)
-            hint = f"take the file out of git, run `{_encrypt_command(source)}`, and change any password that was pushed"
+            remedy = f"take the file out of git, run `{_encrypt_command(root / path)}`"
+            if path.endswith(ENCRYPTED_SUFFIX):
+                remedy = "encrypt its values into a new file that doesn't leave these names plain"
+            hint = f"{remedy}, and change any password that was pushed"
             yield Problem("spec.env_file.secret", message, Position(path), hint, severity="warning")
 
 
 def _encrypt_command(path: Path) -> str:
-    return shlex.join(("stackd", "secret", "encrypt", str(path), "--to", f"{path}{ENCRYPTED_SUFFIX}"))
+    """Return the command that puts variables into an env file's encrypted copy, without replacing those that it has."""
+    from stackd.security.sops.file import is_variable_file  # lazy import: most validations need no cryptography
+
+    copy = f"{path}{ENCRYPTED_SUFFIX}"
+    if Path(copy).exists():
+        return shlex.join(("stackd", "secret", "edit", copy))
+    command = ["stackd", "secret", "encrypt", str(path), "--to", copy]
+    if not is_variable_file(copy):
+        command.append("--variables")
+    return shlex.join(command)
 
 
 _GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only", UNAVAILABLE)

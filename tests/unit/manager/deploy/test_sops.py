@@ -5,10 +5,19 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, OpenFileKeyRequest
+from stackd.api.control.service import (
+    ADD_FILE_KEY,
+    FILE_KEYS,
+    OPEN_FILE_KEY,
+    PLAN,
+    AddFileKeyRequest,
+    OpenFileKeyRequest,
+    PlanRequest,
+)
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
@@ -170,5 +179,14 @@ def test_mounted_env_file_has_its_line_breaks_while_an_env_file_has_a_line_for_e
         variables, mounted = (manager.key.open_blob(manager.view.blobs.get(digest).data, digest) for digest in digests)
         assert mounted == text
         assert b'KEY="a\\nb"\n' in variables
+
+    play(story)
+
+
+def test_preview_without_an_environment_is_told_what_it_inherits() -> None:
+    async def story(manager: LiveManager) -> None:
+        stack = a_secretive_stack(encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW))
+        plan = await manager.calls.call(PLAN, PlanRequest(stacks=(stack,), files=("shop.yaml",), preview_ns=HOUR), ANN)
+        assert "the preview shop inherits encrypted values from db.yaml: password" in str(plan.warnings)
 
     play(story)

@@ -199,6 +199,10 @@ def test_printed_command_supplies_the_variables_and_validate_finds_a_missing_one
     done = stackd("validate", "--git", "-f", str(checkout.path))
     assert (done.code, "${NEW} would be empty" in done.out) == (1, True)
 
+    (checkout.path / "a/.env").write_text("NEW=laptop")
+    said = stackd("validate", "--git", "-f", str(checkout.path)).out
+    assert ("secret edit" in said, "secret encrypt" in said) == (True, False)
+
 
 @pytest.mark.parametrize(
     ("line", "is_reported"),
