@@ -10,7 +10,7 @@ from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.docker.service import ServiceBodies
 from stackd.spec.document import FileObjectDocument, NetworkDocument, StackDocument
 from stackd.spec.load_context import LoadContext
-from stackd.spec.names import file_object_name, network_name
+from stackd.spec.names import name_of, network_name
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.references import DEFAULT_NETWORK, networks_of
@@ -69,7 +69,7 @@ def _file_objects(stack: str, section: str, items: Mapping[str, FileObjectDocume
 
 def _file_object(stack: str, key: str, item: FileObjectDocument, data: bytes) -> Body:
     return omit_empty(
-        Name=file_object_name(stack, key, item),
+        Name=name_of(stack, key, item),
         Labels=labels(stack, item.labels),
         Data=base64.b64encode(data).decode(),
         Driver=omit_empty(Name=item.driver, Options=item.driver_opts or None) if item.driver else None,

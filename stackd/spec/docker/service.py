@@ -26,7 +26,7 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.load_context import LoadContext
-from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, scoped
+from stackd.spec.names import PREDEFINED_NETWORKS, name_of, scoped
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.container import effective_capabilities, environment_of, hosts_of
 from stackd.spec.resolve.references import ReferenceResolver, networks_of
@@ -145,7 +145,7 @@ class ServiceBodies:
             reference = item.value
             if not self._links.is_defined(kind, reference.source, known, item):
                 continue
-            name = file_object_name(self._stack, reference.source, known[reference.source])
+            name = name_of(self._stack, reference.source, known[reference.source])
             mode = 0o444 if reference.mode is None else reference.mode
             file = swarm.TargetFile(reference.target or reference.source, reference.uid or "0", reference.gid or "0", mode)
             if file.name in targets:
