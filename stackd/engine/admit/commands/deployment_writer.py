@@ -14,7 +14,7 @@ from stackd.engine.admit.commands.content_updates import update_content_users
 from stackd.engine.admit.commands.job_versions import completed_spec, decide_run, was_left_by_rollback
 from stackd.engine.admit.commands.previews import preview_after
 from stackd.engine.admit.commands.promotion import inherited_problem
-from stackd.engine.admit.commands.releases import forget_unrelated_releases
+from stackd.engine.admit.commands.releases import ends_reinstatement, forget_unrelated_releases
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.commands.stack_objects import StackObjects, check_networks, with_contents
@@ -79,6 +79,7 @@ class DeploymentWriter:
         self._keys = {one.stack: one for one in given.ignored_keys}
         self._histories = release_histories(draft, given.stack_names if given.is_rollback else ())
         self._restores_data = isinstance(given, RestoreStacks) and bool(given.data_rollback)
+        self._reinstates = isinstance(given, RestoreStacks) and given.reinstates
         self._skips_jobs = False
         """True while a stack is rolled back, unless its data no longer has the migrations of the target."""
         self._has_run_before = False
@@ -109,12 +110,13 @@ class DeploymentWriter:
             same = releases_with(draft, history, target)
             self._skips_jobs = self._restores_data or not lacks_migrations(history, same)
             has_worked = any(release.has_worked for release in same) or bool(releases_that_served(draft, history, target))
-            self._has_run_before = self._skips_jobs and has_worked
+            self._has_run_before = self._skips_jobs and (has_worked or self._reinstates)
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         is_deferred = self._given.leaves(manifest.name)
-        wrote = restored or manifest.name in self._changed_objects
+        is_retry = ends_reinstatement(self._given, draft.stored_releases(manifest.name))
+        wrote = restored or is_retry or manifest.name in self._changed_objects
         for one in manifest.services:
             name = self._name_of(manifest.name, one.name, present)
             service = present.pop(name, None)
@@ -126,7 +128,7 @@ class DeploymentWriter:
                 service = None
             wrote = self._put_service(manifest, one, service, name) or wrote
         if not is_deferred:
-            self._rerun_jobs(manifest)
+            self._rerun_jobs(manifest, is_retry=is_retry)
         for service in present.values():
             self._drop(service, "removed from the stack file")
             wrote = True
@@ -162,10 +164,12 @@ class DeploymentWriter:
         is_standalone = key == stack and (is_created_alone or (stack in present and scoped not in present))
         return stack if is_standalone else scoped
 
-    def _rerun_jobs(self, manifest: StackManifest) -> None:
+    def _rerun_jobs(self, manifest: StackManifest, *, is_retry: bool) -> None:
         """Start a new iteration of the unchanged jobs that are configured to run on every deployment."""
         changed = {service.id for service in self.written if service.stack == manifest.name}
-        for one in manifest.services if changed and not self._skips_jobs else ():
+        if self._skips_jobs or not (changed or is_retry):
+            return
+        for one in manifest.services:
             service = self._draft.service_named(f"{manifest.name}_{one.name}")
             if service is None or not (service.iteration and one.settings.each_deploy) or service.id in changed:
                 continue

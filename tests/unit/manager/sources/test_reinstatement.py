@@ -8,7 +8,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.remains import failed_revert_problems
-from tests.support.builders.whole_release import LINE, PUBLISHED, images, release, stack
+from tests.support.builders.whole_release import JOB, LINE, PUBLISHED, images, release, stack
 
 STARTS_FIRST = {"deploy": {"update_config": {"order": "start-first"}, "rollback_config": {"order": "start-first"}}}
 AFTER_WEB = {"depends_on": {"web": {"condition": "service_healthy"}}}
@@ -147,6 +147,22 @@ def test_rollback_by_a_person_is_never_undone(tell, command, delay):
         assert images(team)["web"] == "web:1", output
 
     tell(story, "on_failure: revert")
+
+
+def test_retry_repeats_the_smoke_test_although_every_service_has_the_release(tell):
+    async def story(team):
+        smoke = ("migration:smoke", JOB | AFTER_WEB | {"x-stackd": {"run": "each-deploy"}})
+        await install(team, stack(web="web:1", smoke=smoke))
+        team.manager.broken.add("migration:smoke")
+        await release(team, stack(web="web:2", smoke=smoke), 6)
+        assert list(serving(team)) == ["web:2"]
+        team.manager.broken.remove("migration:smoke")
+        runs = team.manager.service("shop_smoke").iteration
+        await team.run("sync main --stack shop --retry --wait", 0)
+        assert team.manager.service("shop_smoke").iteration == runs + 1
+        assert "didn't start" not in await team.run("status")
+
+    tell(story)
 
 
 def test_apply_ends_once_the_working_version_runs_again(tell, tmp_path):
