@@ -163,7 +163,10 @@ def revert_problems(view: View) -> Iterator[ProblemView]:
 
 def failed_revert_problems(view: View) -> Iterator[ProblemView]:
     """Yield a problem for each stack in which services have got a failed release again, because the old one didn't start."""
+    held = {hold.stack for source in view.sources.values() for hold in source.held_stacks}
     for stack in view.stacks.values():
+        if stack.owner.source and stack.name not in held:
+            continue
         history = view.stored_releases(stack.name)
         rejected = rejected_release(history)
         if rejected is None or not history[-1].not_started:
