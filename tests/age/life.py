@@ -14,6 +14,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ACT
 from stackd.backup.repository import Repository
 from stackd.engine.state.values import RevisionState
+from tests.explore.shapes import LINE
 
 BUSY, QUIET = ("shop", "blog"), "wiki"
 STACKS = (*BUSY, QUIET)
@@ -22,7 +23,7 @@ NIGHT, NIGHTLY = 3, "0 3 * * *"
 
 
 def _stack(services, **others):
-    return json.dumps({"x-stackd": {"defaults": "1.2"}, "services": services, **others})
+    return json.dumps({"x-stackd": {"defaults": LINE}, "services": services, **others})
 
 
 def _application(name, build):
@@ -96,7 +97,8 @@ class Life:
         await self._apply("crash", _stack({"loop": {"image": "loop:fixed"}}))
 
     def _commit(self):
-        self._world.push({f"{name}/stack.yaml": _application(name, build) for name, build in self._builds.items()})
+        stacks = {f"{name}/stack.yaml": _application(name, build) for name, build in self._builds.items()}
+        self._world.push(stacks | {".stackd.yaml": json.dumps({"defaults": LINE})})
 
     async def _release(self, name):
         world = self._world

@@ -13,4 +13,4 @@ def as_application(stack, release, proxy):
     services["db"]["environment"] = {"SETTING": str(release.database_setting)}
     if release.worker:
         services[release.worker_name]["depends_on"] = services["web"]["depends_on"]
-    return stack | {"x-stackd": {"defaults": "1.3"}}
+    return stack

@@ -13,7 +13,7 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
-from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release, neighbour_files
+from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, Build, Release, neighbour_files
 from tests.explore.world import NODES
 
 NO_TIMEOUT = ("--timeout", "0")
@@ -88,8 +88,9 @@ async def deploy_files(run, files, *options, **keywords):
         for name, text in files.items():
             Path(name).parent.mkdir(exist_ok=True)
             Path(name).write_text(text)
-        reverts = ("--on-failure", "revert") * run.shape.reverts
-        return await run.stackd("apply", "-f", ".", "--yes", *reverts, *options, **keywords)
+        if run.shape.on_failure:
+            options = ("--on-failure", run.shape.on_failure, *options)
+        return await run.stackd("apply", "-f", ".", "--yes", *options, **keywords)
 
 
 async def commit(run, release, *, has_wrong_port=False):
@@ -175,7 +176,7 @@ operation("bad-migration", lambda run: run.shape.has_migration)(partial(release,
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
 
 
-@operation("wrong-port", lambda run: run.shape.name in ("start-first", "usual.defaults.volume"))
+@operation("wrong-port", lambda run: run.shape.name.partition("@")[0] in ("start-first", "usual.volume"))
 async def mistype_port(run):
     """Change only the port of a route that works. The next commit corrects it."""
     is_served = run.release.is_good and {one.build for one in run.serving()} == {run.release.build}
@@ -313,13 +314,15 @@ async def _approve(run, waiting, *options):
 
 
 def is_window_open(run):
-    return run.shape.gate == "window" and (run.world.now() // 60 + 1) % WINDOW_PERIOD_MINUTES == 0
+    return run.shape.gate == "window" and (run.world.now() // 60 + 1) % run.shape.window_period == 0
 
 
 @operation("open-window", lambda run: run.shape.gate == "window" and not is_window_open(run))
 @operation("close-window", is_window_open)
-async def await_next_minute(run):
-    await run.wait(math.ceil(60 - run.world.now() % 60))
+async def await_change_of_window(run):
+    was_open = is_window_open(run)
+    while is_window_open(run) == was_open:
+        await run.wait(math.ceil(60 - run.world.now() % 60))
     run.admitted = run.newest_commit
 
 
@@ -387,7 +390,6 @@ async def return_node(run):
 @operation("kill-task", lambda run: run.serving())
 async def kill_task(run):
     run.world.kill(run.serving()[0])
-    run.expect_effects_within(62 * run.shape.has_line)  # the restart delay grows
 
 
 @operation("new-leader")

@@ -13,6 +13,8 @@ from tests.explore.world import CRASHED, KILLED, NODES, REPORT_SECONDS
 MID_FLIGHT_SECONDS = 4
 """By then, a migration is running, or one replica is replaced and the next is starting."""
 
+RESTART_SECONDS = 5
+
 QUIET_SECONDS = 9
 """Longer than a restart delay and a start together."""
 
@@ -264,6 +266,18 @@ class Run:
                 until = max(until, process.healthy_at + period + REPORT_SECONDS)
         return until
 
+    def _restarts_end_at(self):
+        """Return when each good program that was killed will run again. With the line, each crash doubles the delay."""
+        crashes = Counter()
+        due = {}
+        for process in self.world.processes():
+            due.pop(process.slot, None)
+            if self.shape.line and process.exit_code == KILLED and process.build.is_good:
+                delay = min(RESTART_SECONDS * 2 ** crashes[process.slot], 60)
+                due[process.slot] = process.ended_at + delay + REPORT_SECONDS
+                crashes[process.slot] += 1
+        return max(due.values(), default=0)
+
     def _crash_loops_end_at(self):
         """Return when each good program that has crashed twice will have run twice as long as it did then.
 
@@ -288,7 +302,7 @@ class Run:
         while self.world.now() < self._busy_until + PATIENCE_SECONDS + 4 * self.shape.delay:
             self._busy_until = max(self._busy_until, self._crash_loops_end_at())
             is_quiet = self._quiet[1] >= quiet_seconds and not self._is_loading()
-            if is_quiet and self.world.now() >= max(self._busy_until, self._watched_until()):
+            if is_quiet and self.world.now() >= max(self._busy_until, self._watched_until(), self._restarts_end_at()):
                 break
             await self.wait(1)
         self.is_settled = True

@@ -1,7 +1,7 @@
 """The shapes of stack that are explored, and the files that describe them."""
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 from typing import NamedTuple
 
@@ -17,8 +17,12 @@ NAMED, FOLDER, ANONYMOUS = "data:/srv", "/srv/db:/srv", "/srv"
 
 DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
-WINDOW_PERIOD_MINUTES = 2
-"""A deployment window is open in the last minute of each such period."""
+
+LINE = "1.3"
+"""The value of `defaults` that the guarantees assume."""
+
+OLDER_LINES = {"1.2": "1.2", "none": ""}
+"""What can follow the name of any shape, as in `pipeline@none`, and the value of `defaults` that it selects."""
 
 
 class Build(NamedTuple):
@@ -104,7 +108,7 @@ class Shape:
     has_probes: bool = False
     """The nodes probe each other, and `web` may not run on the entry node."""
     has_proxy: bool = False
-    """`web` is an inner tier of an application with `defaults: "1.3"`."""
+    """`web` is an inner tier of an application."""
     has_canary: bool = False
     has_worker: bool = False
     shares_build: bool = False
@@ -120,8 +124,8 @@ class Shape:
     is_declared: bool = False
     is_usual: bool = False
     """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
-    has_line: bool = False
-    line: str = "1.2"
+    line: str = LINE
+    """The value of `defaults` in `.stackd.yaml` or in the applied file, or "" for none."""
     members: str = ""
     """The form of a replicated database: `slots` or `group`."""
     on_docker: bool = False
@@ -129,6 +133,8 @@ class Shape:
     """The source builds the images of the application, and has a builder."""
     reverts: bool = False
     gate: str = ""
+    window_period: int = 2
+    """A deployment window is open in the last minute of each period of this many minutes."""
     prelude: tuple[str, ...] = ()
     triples: tuple[str, ...] = ()
     """If set, the shape offers only these operations, and the search tries all their triples."""
@@ -139,7 +145,18 @@ class Shape:
 
     @property
     def is_generated(self):
-        return self.name.split(".")[0] == "web"
+        return self.name.partition("@")[0].split(".")[0] == "web"
+
+    @property
+    def on_failure(self):
+        """Return the `on_failure` that the user has to set, or "" if the defaults do what `reverts` says."""
+        if self.is_usual:
+            return ""
+        if self.line != LINE:
+            return "revert" if self.reverts else ""
+        if not self.reverts:
+            return "keep"
+        return "revert" if self.has_data or self.failure_action != "rollback" else ""
 
     @property
     def has_data(self):
@@ -160,7 +177,7 @@ class Shape:
         if self.dialect != "swarm":
             stack["x-stackd"] = {"dialect": self.dialect}
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
-        if self.has_line:
+        if self.line and self.is_applied:
             stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": self.line}
         if self.has_proxy:
             stack = as_application(stack, release, program("proxy", Build()))
@@ -234,17 +251,19 @@ class Shape:
     def settings(self):
         rules = {"approval": "manual"} if self.gate == "approval" else {}
         if self.gate == "window":
-            minutes = range(WINDOW_PERIOD_MINUTES - 1, 20, WINDOW_PERIOD_MINUTES)
+            minutes = range(self.window_period - 1, 20, self.window_period)
             rules = {"windows": [{"from": f"00:{minute:02}", "to": f"00:{minute + 1:02}"} for minute in minutes]}
         if self.has_staging:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
-        if self.has_neighbour or self.has_partner:
+        if self.line:
+            rules |= {"defaults": self.line}
+        elif self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
         if self.is_built:
             rules |= {"build": True}
-        if self.line == "1.3":
-            return rules  # its line chooses the revert
-        return rules | {"on_failure": "revert" if self.reverts else "keep"}
+        if self.on_failure:
+            rules |= {"on_failure": self.on_failure}
+        return rules
 
 
 def _as_members(web, form):
@@ -317,18 +336,18 @@ def _generate():
 
 
 def _usual():
-    """Yield the service that most people write, with and without the `defaults` line, a volume and Docker."""
-    for line, volume, docker in product((False, True), repeat=3):
-        name = "usual" + ".defaults" * line + ".volume" * volume + ".docker" * docker
-        safe = {"order": "start-first", "failure_action": "rollback"} if line and not volume else {}
-        options = {"has_line": line, "has_volume": volume, "on_docker": docker}
-        yield Shape(name, replicas=1, is_usual=True, has_route=True, has_check=False, **options, **safe)
+    """Yield the service that most people write, with and without a volume and Docker."""
+    for volume, docker in product((False, True), repeat=2):
+        name = "usual" + ".volume" * volume + ".docker" * docker
+        expected = {} if volume else {"order": "start-first", **_RETURNS}
+        options = {"has_volume": volume, "on_docker": docker}
+        yield Shape(name, replicas=1, is_usual=True, has_route=True, has_check=False, **options, **expected)
 
 
 def _application():
     parts = {"has_proxy": True, "has_worker": True, "shares_build": True, "has_migration": True, "has_database": True}
     expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
-    return Shape("application", replicas=1, is_usual=True, has_line=True, line="1.3", has_check=False, **parts, **expected)
+    return Shape("application", replicas=1, is_usual=True, has_check=False, **parts, **expected)
 
 
 def _small(name, operations, **options):
@@ -337,11 +356,25 @@ def _small(name, operations, **options):
 
 def _pair(name, operations, **options):
     operations = f"both-crash partner-crash partner-good {operations}"
-    return _small(name, operations, has_partner=True, names_commit=True, reverts=True, **options)
+    return _small(name, operations, has_partner=True, names_commit=True, **_RETURNS, **options)
+
+
+def _with_older_line(shape, word):
+    shape = replace(shape, name=f"{shape.name}@{word}", line=OLDER_LINES[word])
+    if shape.is_usual:
+        shape = replace(shape, reverts=False)
+    if shape.is_usual and (shape.has_proxy or not shape.line):
+        shape = replace(shape, order="stop-first")
+    if not shape.line and (shape.is_usual or (shape.reverts and not shape.is_generated)):
+        shape = replace(shape, failure_action="pause")
+    return shape
 
 
 def shape_named(name):
-    """Return a listed shape, or `web` with any options. Raises ValueError."""
+    """Return a listed shape, or `web` with any options, and with an older line after `@`. Raises ValueError."""
+    base, _, word = name.partition("@")
+    if word in OLDER_LINES:
+        return _with_older_line(shape_named(base), word)
     if listed := SHAPES.get(name) or TWIN_SHAPES.get(name):
         return listed
     first, *words = name.split(".")
@@ -350,6 +383,9 @@ def shape_named(name):
         raise ValueError(f"unknown shape {name!r}: choose from {names}, or web followed by any of .{' .'.join(OPTIONS)}")
     return Shape(name, **dict(OPTIONS[word] for word in words))
 
+
+_RETURNS = {"failure_action": "rollback", "reverts": True}
+"""What the line chooses for a service without data."""
 
 _COMPOSE_DATABASE = {"replicas": 1, "has_rows": True, "dialect": "compose", "prelude": ("add-target", "save-cluster")}
 
@@ -364,7 +400,7 @@ SHAPES = {
         Shape("docker", on_docker=True),
         Shape("one-per-node", one_per_node=True),
         Shape("global", is_global=True),
-        Shape("pipeline", replicas=2, has_database=True, has_migration=True, has_smoke_test=True, reverts=True),
+        Shape("pipeline", replicas=2, has_database=True, has_migration=True, has_smoke_test=True, **_RETURNS),
         Shape("scheduled", replicas=1, has_schedule=True),
         Shape("canary", replicas=2, order="start-first", has_route=True, has_canary=True),
         Shape("approval", replicas=1, has_migration=True, has_staging=True, gate="approval", prelude=("good", "approve")),
@@ -400,8 +436,6 @@ SHAPES = {
             "shared-crash bad-service git-revert empty retry stack-rollback",
             has_worker=True,
             shares_build=True,
-            has_line=True,
-            line="1.3",
             failure_action="rollback",
             reverts=True,
             names_commit=True,
@@ -410,7 +444,7 @@ SHAPES = {
             "migrating",
             "unlucky unlucky-migration git-revert readme empty retry stack-rollback",
             has_migration=True,
-            reverts=True,
+            **_RETURNS,
         ),
         _small(
             "built",
@@ -418,10 +452,10 @@ SHAPES = {
             is_built=True,
             has_migration=True,
             has_partner=True,
-            reverts=True,
+            **_RETURNS,
             names_commit=True,
         ),
-        _small("applying", "crash git-revert redeploy stack-rollback service-rollback", is_applied=True, reverts=True),
+        _small("applying", "crash git-revert redeploy stack-rollback service-rollback", is_applied=True, **_RETURNS),
         _small("retrying", "unlucky redeploy retry stack-rollback", replicas=2, is_applied=True),
         _pair("pair", "both-good git-revert empty retry partner-rollback"),
         _pair("pair-window", "open-window", gate="window"),
@@ -433,7 +467,7 @@ SHAPES = {
             is_built=True,
             has_staging=True,
             has_partner=True,
-            reverts=True,
+            **_RETURNS,
             names_commit=True,
         ),
         _application(),
@@ -447,12 +481,22 @@ TWIN_SHAPES = {
     for name, options in {
         "twin": {},
         "twin-rollback": {"failure_action": "rollback"},
-        "twin-revert": {"reverts": True, "has_migration": True},
+        "twin-revert": {"has_migration": True, **_RETURNS},
         "twin-staged": {"has_staging": True},
         "twin-applied": {"reverts": True, "is_applied": True},
+        "twin-window": {"gate": "window", "window_period": 5, **_RETURNS},
+        "twin-approval": {"gate": "approval", **_RETURNS},
     }.items()
 }
 """The shapes that have a second stack. Their settings meet the conditions of guarantee 10."""
+
+OLDER_SHAPES = (
+    *("usual@none", "usual.volume@none", "usual.docker@1.2", "usual.volume.docker@1.2"),
+    *("stop-first@none", "pipeline@none", "approval@none", "members@none"),
+)
+"""The shapes that are also searched with the files of earlier releases."""
+
+SHAPES |= {name: shape_named(name) for name in OLDER_SHAPES}
 
 MAIN_SHAPES = ("stop-first", "start-first", "pipeline")
 """The shapes on which sequences of more than two operations are enumerated."""

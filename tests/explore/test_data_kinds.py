@@ -69,6 +69,6 @@ class WithLogs(Shape):
 
 
 def test_a_log_folder_holds_up_no_failover_release_or_drain():
-    with simulation(WithLogs("logs", dialect="compose", has_line=True), seed=1) as (run, advance):
+    with simulation(WithLogs("logs", dialect="compose"), seed=1) as (run, advance):
         advance(run.play([Step("lose-node"), Step("good"), Step("return-node"), Step("drain")]))
         assert (len(run.serving()), run.violations) == (3, {})

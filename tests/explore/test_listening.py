@@ -21,7 +21,7 @@ def with_route_to(run, build, port):
 
 @pytest.mark.parametrize("seconds", [9, 40], ids=["before the deadline", "after it"])
 def test_a_wrong_port_is_shown_within_seconds_and_a_corrected_route_ends_the_wait(seconds):
-    with simulation(replace(SHAPES["usual"], is_applied=True), seed=1, checks=()) as (run, advance):
+    with simulation(replace(SHAPES["usual@none"], is_applied=True), seed=1, checks=()) as (run, advance):
         moved = Build(1, port=3000)
         wrong = advance(deploy_files(run, with_route_to(run, moved, 8000), *NO_TIMEOUT))
         advance(run.wait(seconds))
@@ -46,9 +46,9 @@ def planned(run, advance):
 @pytest.mark.parametrize(
     ("shape", "ready", "requests", "survives_crash"),
     [
-        ("usual", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual.defaults.volume", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual.defaults", READY, "go to ready tasks throughout", True),
+        ("usual@none", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
+        ("usual.volume", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
+        ("usual", READY, "go to ready tasks throughout", True),
         ("start-first", READY, "go to ready tasks throughout", True),
     ],
 )
@@ -61,7 +61,7 @@ def test_a_plan_foretells_the_outcome_and_its_conditions(shape, ready, requests,
 
 def test_a_plan_promises_nothing_of_older_nodes(monkeypatch):
     monkeypatch.setattr("stackd.manager.deploy.plan_requests.LEVEL_8_SPECS", "a feature that no node has")
-    with simulation(SHAPES["usual"], seed=1) as (run, advance):
+    with simulation(SHAPES["usual@none"], seed=1) as (run, advance):
         service = planned(run, advance)
     assert service.ready.startswith("as soon as it runs, because")
     assert service.requests.startswith("fail while no task runs, because")

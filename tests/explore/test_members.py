@@ -17,7 +17,7 @@ class OneVolumeName(Shape):
     """Members in a file with the `defaults` line and a plain volume, of which each node has its own copy."""
 
     def files(self, release, program):
-        return Shape.files(replace(self, members="", has_line=True), release, program)
+        return Shape.files(replace(self, members=""), release, program)
 
 
 @pytest.mark.parametrize(

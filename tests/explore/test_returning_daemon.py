@@ -31,7 +31,7 @@ async def release_during_absence(run, kind, released_after):
 
 
 @pytest.mark.parametrize("released_after", [1, 40], ids=["before the node is down", "after it"])
-@pytest.mark.parametrize("shape", ["usual.defaults", "application"])
+@pytest.mark.parametrize("shape", ["usual", "application"])
 def test_the_old_task_serves_until_the_new_one_does(shape, released_after):
     with simulation(BesideItsDatabase(**asdict(SHAPES[shape])), seed=1, checks=(), checks_invariants=True) as (run, advance):
         (old,) = run.serving()
@@ -43,7 +43,7 @@ def test_the_old_task_serves_until_the_new_one_does(shape, released_after):
 
 
 def test_the_old_task_outlives_a_release_that_crashes():
-    with simulation(BesideItsDatabase(**asdict(SHAPES["usual.defaults"])), seed=1, checks=()) as (run, advance):
+    with simulation(BesideItsDatabase(**asdict(SHAPES["usual"])), seed=1, checks=()) as (run, advance):
         (old,) = run.serving()
         advance(release_during_absence(run, "crash", released_after=40))
         assert old.exit_code is None

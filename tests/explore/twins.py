@@ -10,13 +10,16 @@ from collections import defaultdict
 from contextlib import contextmanager
 from functools import partial
 
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
+from stackd.api.control.service import STACKS
+from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
 from tests.explore.neighbours import EVENTS
 from tests.explore.operations import NotApplicable
 from tests.explore.processes import call_in_copy
 from tests.explore.run import MID_FLIGHT_SECONDS, Step
 from tests.explore.search import Result, simulation, violation_for
-from tests.explore.shapes import NEIGHBOUR, STACK
+from tests.explore.shapes import NEIGHBOUR, SOURCE, STACK
 
 STEP_SECONDS = 60
 """Enough for a release to pass staging, fail and be reverted. A run can't wait for a neighbour to settle."""
@@ -26,10 +29,15 @@ TWIN_SPREAD = 4
 
 HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
+GATED_HISTORIES = {
+    "window": ("good open-window", "crash open-window"),
+    "approval": ("good approve", "crash approve"),
+}
 
-def scenarios(events=EVENTS):
+
+def scenarios(shape, events=EVENTS):
     """Yield the steps of each history with each event: before, in the middle of and after each step."""
-    for history in HISTORIES:
+    for history in GATED_HISTORIES.get(shape.gate, HISTORIES):
         own = tuple(map(Step, history.split()))
         places = [(0, 0), *((place + 1, delay) for place in range(len(own)) for delay in (0, MID_FLIGHT_SECONDS))]
         for event in events:
@@ -40,7 +48,7 @@ def scenarios(events=EVENTS):
 
 def jobs(shape, search):
     """Return the jobs that compare the twins of a shape, within the operations, the sample and the shard of `search`."""
-    chosen = list(scenarios([one for one in EVENTS if one in search.operations]))
+    chosen = list(scenarios(shape, [one for one in EVENTS if one in search.operations]))
     if search.sample:
         chosen = random.Random(f"{search.seed}/{shape.name}").sample(chosen, min(search.sample, len(chosen)))
     elif search.is_spread:
@@ -146,7 +154,8 @@ class _Owner:
             self._advance(run.perform(step))
         except NotApplicable as refusal:  # its twin must be refused too
             run.log("refused:", refusal)
-        self._commands += run.commands[before:]
+        # An approval is for all stacks that wait, and so is its exit code. The result of the commit is compared instead.
+        self._commands += [command for command in run.commands[before:] if "approve" not in command.arguments]
 
     def finish(self):
         self.wait(STEP_SECONDS)
@@ -160,4 +169,14 @@ class _Owner:
             "which migrations run": [one.build for one in ours if one.role == "migrate"],
             "which tasks start": sorted(one.build for one in ours if one.role == "web" and one.build.is_good),
             "an exit code": [one.exit_code for one in self._commands],
+            **self._advance(self._reports()),
         }
+
+    async def _reports(self):
+        world = self._run.world
+        stack = next(stack for stack in (await world.call(STACKS, Empty())).items if stack.name == STACK)
+        reports = {"the sync state": stack.sync}
+        if self._run.shape.gate and self._commands:
+            result = await world.call(COMMIT_RESULT, CommitResultRequest(source=SOURCE, commit=self._commands[0].commit))
+            reports["the result of a commit"] = result.state
+        return reports

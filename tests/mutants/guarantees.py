@@ -58,13 +58,13 @@ MUTANTS = (
     Mutant(
         11,
         Bug("no task has to listen", "stackd.manager.dispatcher.assignments:awaited_ports", _returns(None)),
-        "usual",
+        "usual@none",
         ("good",),
     ),
     Mutant(
         11,
         Bug("no request waits", "stackd.engine.slots.request_waits:_is_expected", _returns(False)),
-        "usual.volume",
+        "usual.volume@none",
         ("good",),
     ),
     Mutant(

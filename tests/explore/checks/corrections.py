@@ -38,7 +38,7 @@ class Corrections(Check):
 
     def _has_members(self, release):
         """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
-        return self.shape.members or (self.shape.has_line and self.shape.has_volume and release.replicas > 1)
+        return self.shape.members or (self.shape.line and self.shape.has_volume and release.replicas > 1)
 
     def committed(self, release):
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")

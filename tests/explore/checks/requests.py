@@ -46,7 +46,7 @@ class Requests(Check):
         is_bad = service == WEB and after and not after.build.is_good
         if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
             is_down = self.exempt(not self.run.serving(), "unless a release is under way")
-            is_safe = self.shape.has_line and not self.shape.has_volume and not is_down
+            is_safe = self.shape.line and not self.shape.has_volume and not is_down
             self._is_covered &= not self.exempt(not is_safe, "Otherwise the site is down until you roll back")
 
     def routes_changed(self):
