@@ -10,6 +10,7 @@ checks/             one module for each guarantee             to add one, add it
 data/               the operations and the world of guarantee 7
 twins               guarantee 10: each history with and without an event from `neighbours`
 run                 one sequence: its steps, and what users asked for
+journal             the past of a run, by which allowances end
 search              enumerates sequences, and shares their prefixes
 world               the cluster as seen from outside, implemented by `simulated` and by `real`
 """

@@ -5,6 +5,7 @@ from collections import Counter, defaultdict
 from typing import NamedTuple
 
 from stackd.api.control.service import HISTORY, HistoryRequest
+from tests.explore.journal import RECOVERED, SETTLED, Journal
 from tests.explore.operations import OPERATIONS, PROMOTION_SECONDS, NotApplicable, correct, install
 from tests.explore.shapes import SOURCE, STACK, WEB
 from tests.explore.witness import Witness
@@ -79,6 +80,7 @@ class Run:
         """The release from which a person has rolled each stack back, until its files change or somebody retries it."""
         self.admitted = ""
         """The newest commit that has met an approval or an open window."""
+        self.journal = Journal()
         self.witness = Witness(self)
         self.has_drift = False
         self.is_worker_stopped = False
@@ -132,8 +134,14 @@ class Run:
             group.update(push.deployed_with(stack))
         return group
 
-    def has_done(self, *names):
-        return any(step.name in names for step in self.steps)
+    def has_done(self, *names, until):
+        """Return True if one of these operations has begun, and no mark or operation in `until` has followed."""
+        return not self.journal.names(until).isdisjoint(names)
+
+    def _has_recovered(self):
+        if self.away or self.is_paused or self.is_worker_stopped or self.world.is_deploying():
+            return False
+        return all(self.witness.works_as(self.release, stack) for stack in self.shape.stacks)
 
     def is_doing(self, *names):
         return self.steps[-1].name in names
@@ -259,7 +267,7 @@ class Run:
                 crashes[process.slot, process.build] += 1
             elif count and process.exit_code is None and process.build.is_good and process.healthy_at <= self.world.now():
                 period = min(self.shape.monitor * 2**count, self.shape.monitor + 60)
-                if self.has_done("unmount", "lose-disk"):  # rejected tasks count too, and have no process
+                if self.has_done("unmount", "lose-disk", until=()):  # rejected tasks count too, and have no process
                     period = self.shape.monitor + 60
                 if any(command.exit_code for command in self.commands):  # a failed update needs a minute to recover
                     period = max(period, 60)
@@ -311,6 +319,10 @@ class Run:
             self.log("history:", one.source, *(self.release_of(one) or ())[:1], one.result, one.message)
         for check in self._checks:
             await check.settled()
+        self.journal.add(*SETTLED)
+        if self._has_recovered():
+            self.journal.add(*RECOVERED)
+            self.notify("recovered")
 
     # Steps
 
@@ -332,6 +344,7 @@ class Run:
 
     async def _act(self, step, perform):
         self.steps.append(step)
+        self.journal.add(step.name)
         self.notify("step_began", step)
         self.is_settled = False
         await perform(self)

@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from typing import NamedTuple
 
 from tests.explore.shapes import NEIGHBOUR, STACK, Build
-from tests.explore.world import CRASHED, KILLED, NODES
+from tests.explore.world import CRASHED, NODES
 
 SERVERS = ("web", "worker", "client", "db", NEIGHBOUR)
 """The roles that keep running, unlike jobs."""
@@ -71,16 +71,14 @@ class Witness:
             return False
         return Counter(map(Program.of, running)) == self.asked(release, stack)
 
-    def unserved(self, release, stack, since, suffix="", unnoticed_seconds=0):
+    def unserved(self, release, stack, since, suffix, unnoticed_until):
         """Count the replicas of a release that haven't served at any moment from `since` on.
 
-        A process that was killed counts for `unnoticed_seconds` longer.
+        A lost process counts until the time that `unnoticed_until` has for its slot, build and node.
         """
         replicas = set()
         for process in self._servers(stack + suffix):
-            counts_until = process.ended_at
-            if process.exit_code == KILLED:
-                counts_until += unnoticed_seconds
+            counts_until = max(process.ended_at, unnoticed_until.get((process.slot, process.build, process.node), 0))
             if self._has_answered(process) and counts_until >= since:
                 replicas.add((Program.of(process), process.slot))
         return self.asked(release, stack) - Counter(program for program, _ in replicas)

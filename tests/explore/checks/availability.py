@@ -3,7 +3,8 @@
 import math
 
 from tests.explore.checks.check import Check
-from tests.explore.shapes import STACK
+from tests.explore.journal import RECOVERED, SETTLED
+from tests.explore.shapes import STACK, WEB
 from tests.explore.world import KILLED, REPORT_SECONDS
 
 
@@ -13,12 +14,24 @@ class Availability(Check):
     def __init__(self, run):
         super().__init__(run)
         self._replicas = self.shape.replicas
-        """The lowest number of replicas that any commit has asked for."""
+        """The lowest number of replicas that was asked for since the cluster last recovered."""
         self._taken = 0
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
         self._has_started_bad_build = False
         """Whether `stackd start` has started a bad build that a good one has yet to replace."""
+        self._has_bad_release = False
+
+    def recovered(self):
+        self._replicas = self.run.release.replicas
+        self._evicted.clear()
+        self._has_bad_release = False
+
+    def redefined(self, service, before, after):
+        if service == WEB and before and after:
+            self._has_bad_release |= not after.build.is_good
+            if after.replicas < before.replicas and after.replicas in (past.replicas for past in self.run.commits.values()):
+                self._replicas = min(self._replicas, after.replicas)  # a rollback has undone a scale-up
 
     def started(self, process):
         is_at_once = self.exempt(self.run.is_doing("start"), "may start all replicas of a stopped service at once")
@@ -27,6 +40,7 @@ class Availability(Check):
 
     def committed(self, release):
         self._replicas = min(self._replicas, release.replicas)
+        self._has_bad_release |= not release.is_good
         if sum(one.build.is_good for one in self.run.serving()) >= self._replicas:
             self._has_started_bad_build = False
 
@@ -39,19 +53,33 @@ class Availability(Check):
         return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "Start-first needs room for both")
 
     def _has_failed(self):
-        if self.exempt(self.run.has_done("unlucky"), "one of its new tasks is killed"):
+        if self.exempt(self.run.has_done("unlucky", until=RECOVERED), "one of its new tasks is killed"):
             return True
-        return not all(one.is_good for one in (*self.run.commits.values(), *self.run.builds))
+        return self._has_bad_release
 
     def _allowance(self):
         """Return how many replicas the releases so far may cost."""
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
-        if self.exempt(self.run.has_done("slow-crash", "crash-loop"), "The failure must show"):
-            is_paced = shape.delay and not self._has_started_bad_build
-            return batch if is_paced else math.inf
-        return batch if self._stops_first() else 0
+        lost = self.exempt(self._lost_to_late_crashes(), "the replicas that were replaced by then are lost")
+        if lost and shape.delay and not self._has_started_bad_build:
+            return batch
+        return lost + (batch if self._stops_first() else 0)
+
+    def _lost_to_late_crashes(self):
+        """Count the replicas that a build which crashes after `monitor` has taken, and that no good one has taken back."""
+        served = [
+            process
+            for process in self.world.processes()
+            if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now()
+        ]
+        last = {
+            process.slot: process.build
+            for process in sorted(served, key=lambda process: (process.ended_at, process.build.is_good))
+            if process.build.outlasts_monitor
+        }
+        return sum(map(self.crashes_late, last.values()))
 
     def _serving(self):
         return sum(one.build.is_good or not self.shape.has_canary for one in self.run.serving())
@@ -59,7 +87,7 @@ class Availability(Check):
     def exited(self, process):
         if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now():
             is_taken = process.exit_code == KILLED or process in self._evicted
-            is_copied = self.shape.members and self.exempt(self.run.has_done("back-up-members"), "is stopped for a backup")
+            is_copied = self.exempt(self.run.has_done("back-up-members", until=SETTLED), "is stopped for a backup")
             if is_copied or self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
                 self._taken += 1
             else:

@@ -1,7 +1,6 @@
 """The events that a check can observe."""
 
-from itertools import pairwise
-
+from tests.explore.journal import CORRECTED, RECOVERED
 from tests.explore.shapes import STACK
 
 PLANNED_WORK = ("drain", "drain-each", "relabel")
@@ -52,12 +51,11 @@ class Check:
 
     def is_interrupted(self):
         """Return True if a person has paused an update, or a restart may have failed halfway. Every version is right then."""
-        return self.exempt(
-            self.run.is_paused
-            or (self.run.has_done("restart", "restart-members") and self.run.has_done("outage", "kill-task")),
-            "A paused update stops no more tasks",
-            "reference/semantics.md",
+        has_failed = self.exempt(
+            self.run.journal.has_overlapped(("restart", "restart-members"), ("outage", "kill-task"), until=CORRECTED),
+            "It can still fail if one of its new tasks is killed",
         )
+        return has_failed or self.exempt(self.run.is_paused, "A paused update stops no more tasks", "reference/semantics.md")
 
     def has_drift(self):
         return self.exempt(self.run.has_drift, "Drift lasts until a commit changes that stack", "reference/commands.md")
@@ -75,7 +73,7 @@ class Check:
     def has_never_worked(self):
         """Return True if the first deployment on a rebuilt cluster didn't get the time to work."""
         return self.exempt(
-            any(one.name.startswith("rebuild") and later.delay for one, later in pairwise(self.run.steps)),
+            any(name.startswith("rebuild") for period in self.run.journal.periods(until=RECOVERED) for name in period[:-1]),
             "Some version must have worked",
         )
 
@@ -136,3 +134,6 @@ class Check:
     async def command_ended(self, command): ...
 
     async def settled(self): ...
+
+    def recovered(self):
+        """Observe that the settled cluster has all its nodes, and works as the newest commit asks."""

@@ -4,11 +4,16 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.snapshots import CONSISTENT_TAG
 from tests.explore.checks.check import Check
+from tests.explore.journal import RECOVERED
 from tests.explore.shapes import STACK
 
 
 class Data(Check):
     guarantee = 7
+
+    def __init__(self, run):
+        super().__init__(run)
+        self._was_disputed = False
 
     @staticmethod
     def applies_to(shape):
@@ -35,16 +40,26 @@ class Data(Check):
             self.require(is_own or CONSISTENT_TAG not in gone.snapshot.tags, "expired another history", gone.snapshot)
         status = await self.world.call(STATUS, Empty())
         self.require(self.run.running("web") or status.health != "healthy", "healthy without a database")
-        is_disturbed = self.exempt({step.name for step in self.run.steps} - _NEED_NO_PERSON, "without being told to")
-        if self.world.cluster_files and not is_disturbed:
+        if self.world.cluster_files and not self._may_need_person():
             self.require(self.run.serving(), "not back without a person", *(one.why for one in status.problems))
             for command in (one for one in self.run.commands[-1:] if one.arguments[:2] == ("cluster", "init")):
                 self.require(command.exit_code == 0, "the rebuild reports a failure", command.output)
-        if not self.exempt(
-            self.run.has_done(*_DISASTERS), "When a disk disagrees with the cluster", "guides/volumes-and-backups.md"
-        ):
-            disputes = [one.what for one in status.problems if one.code == "volume.disputed"]
-            self.require(not disputes, "disputed without a cause", *disputes)
+        disputes = [one.what for one in status.problems if one.code == "volume.disputed"]
+        has_cause = self.exempt(
+            self._was_disputed or self.run.has_done(*_DISASTERS, until=RECOVERED),
+            "When a disk disagrees with the cluster",
+            "guides/volumes-and-backups.md",
+        )
+        self.require(has_cause or not disputes, "disputed without a cause", *disputes)
+        self._was_disputed = bool(disputes)
+
+    def _may_need_person(self):
+        """Return True until the cluster recovers from a disturbance. A rebuild also meets what older ones left."""
+        is_rebuilt = self.exempt(
+            self.run.has_done("rebuild-from-git", "rebuild-failing-over", until=RECOVERED), "A rebuilt cluster knows of earlier"
+        )
+        until = () if is_rebuilt else RECOVERED
+        return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "without being told to")
 
 
 _NEED_NO_PERSON = {

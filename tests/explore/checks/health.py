@@ -81,6 +81,6 @@ class Health(Check):
         has_site = any(process.role in ("web", NEIGHBOUR) for process in running)
         is_in_doubt = any(self.crashes_late(process.build) for process in self.world.processes()[-1:])
         self.require((has_site and not broken) or is_in_doubt, f"falsely healthy in {surface}", name, *broken)
-        if stack["sync"] == "synced" and not self.shape.is_applied and not self.is_gated(name):
+        if stack["sync"] == "synced" and not self.shape.is_applied:
             strangers = self.witness.strangers(self.run.release, name)
             self.require(not strangers, f"falsely synced in {surface}", *strangers)

@@ -27,13 +27,13 @@ class Migrations(Check):
             self.require(len(self.run.running("migrate", process.stack)) == 1, "two migrations run at once", process)
             changes = (release for commit, release in self.run.commits.items() if self.run.pushes[commit].stacks)
             commits = sum(release.build == process.build for release in changes)
-            is_new_data = self.exempt(
-                self.run.has_done(*REPLACE_DATA),
+            new_data = self.exempt(
+                sum(step.name in REPLACE_DATA for step in self.run.steps),
                 "A job does run if its whole stack has to be created again",
                 "reference/releases.md",
             )
             self.require(
-                exits.count(0) < commits or is_new_data or process.stack not in (STACK, f"{STACK}-{STAGING}"),
+                exits.count(0) < commits + new_data or process.stack not in (STACK, f"{STACK}-{STAGING}"),
                 "a migration runs again without a commit",
                 process,
             )

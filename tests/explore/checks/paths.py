@@ -8,6 +8,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.net.probes.tracker import ROUND_SECONDS
 from tests.explore.checks.check import Check
+from tests.explore.journal import SETTLED
 from tests.explore.paths import SILENCE_SECONDS, VERDICT_SECONDS
 from tests.explore.shapes import STACK, WEB
 
@@ -24,6 +25,7 @@ class Paths(Check):
         super().__init__(run)
         self._is_at_rest = False
         """True while the newest release runs, and nothing but the paths has changed since."""
+        self._in_doubt_until = 0
 
     @staticmethod
     def applies_to(shape):
@@ -55,15 +57,20 @@ class Paths(Check):
     def _is_known_to_be_cut_off(self):
         since = [self.world.blocked.get(process.node, math.inf) for process in self.run.running("web")]
         notice_seconds = self.exempt(SILENCE_SECONDS, "if no probe arrives for 18 seconds", "reference/networks.md")
-        if self.exempt(
-            self.run.has_done("restart-daemon", "return-node", "partition", "partitions"),
-            "while both nodes are ready and send them",
-            "reference/networks.md",
-        ):
+        if self._has_node_returned() or self.world.now() < self._in_doubt_until:
             notice_seconds += VERDICT_SECONDS
         return max(since, default=math.inf) + notice_seconds < self.world.now()
 
+    def _has_node_returned(self):
+        return self.exempt(
+            self.run.has_done("restart-daemon", "return-node", "partition", "partitions", until=SETTLED),
+            "while both nodes are ready and send them",
+            "reference/networks.md",
+        )
+
     async def settled(self):
+        if self._has_node_returned():
+            self._in_doubt_until = self.world.now() + VERDICT_SECONDS + SILENCE_SECONDS
         status = msgspec.to_builtins(await self.world.call(STATUS, Empty()))
         stack = next(stack for stack in status["stacks"] if stack["name"] == STACK)
         if self.witness.is_cut_off(STACK):

@@ -40,10 +40,14 @@ class Quorum(Check):
 
     def paused(self, process):
         killed = self._killed_slots - {member.slot for member in self.run.serving()}
-        is_broken = not all(release.is_good for release in self.run.commits.values())
+        builds = {member.slot: member.build for member in self.world.processes()}
+        is_broken = not all(build.is_good for build in (*builds.values(), self.run.release.build))
         excused = self.exempt(len(killed) + is_broken, "Backups go on while a member is lost or broken")
         self._check_others(process, excused, "a member is paused while another is missing")
         self._paused_at[process.slot] = self.world.now()
+
+    def recovered(self):
+        self._killed_slots.clear()
 
     def resumed(self, process):
         self._check_pauses()

@@ -4,6 +4,7 @@ from stackd.engine.state.request_limits import WAIT_SECONDS
 from tests.explore.checks.check import Check
 from tests.explore.checks.corrections import ROLLBACKS
 from tests.explore.checks.results import EXIT_CODES
+from tests.explore.journal import SETTLED
 from tests.explore.shapes import STACK, WEB
 from tests.explore.world import KILLED, STOPPED
 
@@ -28,6 +29,8 @@ class Requests(Check):
         self._killed_at = -CRASH_LOOP_SECONDS
         self._newest = {}
         """The number of the build that has last opened each replica's volume."""
+        self._asked_for = None
+        """The build to which a person has returned the service, until it gets another."""
 
     @staticmethod
     def applies_to(shape):
@@ -43,6 +46,11 @@ class Requests(Check):
             self._is_covered = False
 
     def redefined(self, service, before, after):
+        if service == WEB and before and after and before.build != after.build:
+            is_asked = self.exempt(
+                self.run.has_done(*ROLLBACKS, "git-revert", until=SETTLED), "never starts on newer data unless you ask"
+            )
+            self._asked_for = after.build if is_asked else None
         is_bad = service == WEB and after and not after.build.is_good
         if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
             is_down = self.exempt(not self.run.serving(), "unless a release is under way")
@@ -62,7 +70,7 @@ class Requests(Check):
 
     def started(self, process):
         if (process.stack, process.role) == (STACK, "web") and self.shape.has_volume and self.shape.is_usual:
-            is_asked = self.exempt(self.run.has_done(*ROLLBACKS, "git-revert"), "never starts on newer data unless you ask")
+            is_asked = process.build == self._asked_for
             is_older = process.build.number < self._newest.get(process.slot, 0)
             self.require(is_asked or not is_older, "old code starts on newer data", process)
             self._newest[process.slot] = process.build.number

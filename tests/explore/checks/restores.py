@@ -3,6 +3,7 @@
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG
 from tests.explore.checks.check import Check
 from tests.explore.data.world import VOLUME
+from tests.explore.journal import RECOVERED, SETTLED
 from tests.explore.shapes import STACK
 from tests.explore.world import NODES
 
@@ -15,6 +16,8 @@ class Restores(Check):
         self._builds = {0}
         self._former_clients = []
         self._checked_rollbacks = 0
+        self._unmigrated = {0}
+        """The builds that have no migration, or whose migrated data a person has replaced."""
 
     @staticmethod
     def applies_to(shape):
@@ -35,7 +38,7 @@ class Restores(Check):
     def _check_own_start(self, process):
         world, number = self.world, process.build.number
         if number not in self._builds and not self.exempt(
-            self.run.has_done("skip-backup"), "stackd backup skip", "guides/migrations-and-drills.md"
+            self.run.has_done("skip-backup", until=RECOVERED), "stackd backup skip", "guides/migrations-and-drills.md"
         ):
             saved = (_migrations(one.rows) for one in world.target.stored.values() if BEFORE_UPDATE_TAG in one.snapshot.tags)
             self.require(_migrations(world.written) in saved, "a new build starts without a snapshot", process)
@@ -43,7 +46,9 @@ class Restores(Check):
         if process.role == "web" and world.written != world.rows_on(process.node) == world.undone_to:
             self._check_clients()
             if self.exempt(
-                self.run.has_done("lose-disk", "reset-disk"), "When a disk disagrees", "guides/volumes-and-backups.md"
+                self.run.has_done("lose-disk", "reset-disk", until=RECOVERED),
+                "When a disk disagrees",
+                "guides/volumes-and-backups.md",
             ):
                 return
             self.require(world.written in (one.rows for one in world.disk(process.node).values()), "the replaced data is lost")
@@ -66,6 +71,10 @@ class Restores(Check):
             self.require(command.exit_code == 0, "an undisturbed rollback fails", command.output)
 
     async def settled(self):
+        if self.exempt(
+            self.run.has_done("release", "restore", "restore-elsewhere", "choose", until=SETTLED), "without being told to"
+        ):
+            self._unmigrated |= self._builds
         self.require({one.snapshot.volume for one in self._snapshots()} <= {VOLUME}, "a rehearsal has written a backup")
         if not (self.is_stopped() or self.awaits_data()):
             left = [name for node in NODES for name in self.world.disk(node) if not name.startswith(VOLUME)]
@@ -73,10 +82,9 @@ class Restores(Check):
             self.require(not left, "a rehearsal leaves something behind", *left)
             is_up = self.run.serving() and self.run.running("client")
             self.require(is_up or self.has_never_worked(), "the stack stays stopped")
-            if self.exempt(self.run.has_done("release", "restore", "restore-elsewhere", "choose"), "without being told to"):
-                return
             for number in (one.build.number for one in self.run.running("client")):
-                self.require(not number or -number in self.world.written, "a client runs without its migration", number)
+                has_migration = number in self._unmigrated or -number in self.world.written
+                self.require(has_migration, "a client runs without its migration", number)
 
 
 def _migrations(rows):

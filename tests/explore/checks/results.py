@@ -5,6 +5,7 @@ from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
+from tests.explore.journal import RECOVERED
 from tests.explore.shapes import SOURCE, STACK, STAGING
 
 EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
@@ -44,7 +45,7 @@ class Results(Check):
         is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in later)
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
         if ours.result == "rolling" and self.exempt(
-            self.run.has_done("pause", "stop", "stop-worker"), "the command stops waiting and exits with 5"
+            self.run.has_done("pause", "stop", "stop-worker", until=RECOVERED), "the command stops waiting and exits with 5"
         ):
             expected = EXIT_CODES["failed"]
         if self.exempt(ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "reference/releases.md"):
@@ -64,7 +65,7 @@ class Results(Check):
 
     def _may_wait(self):
         lacks_member = self.shape.members and len(self.run.serving()) < self.shape.replicas
-        if self.exempt(lacks_member and self.run.has_done("move-member"), "A move gives up after 15 minutes"):
+        if self.exempt(lacks_member and self.run.has_done("move-member", until=RECOVERED), "A move gives up after 15 minutes"):
             return True
         return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
 

@@ -5,6 +5,7 @@ from itertools import takewhile
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from tests.explore.checks.check import Check
 from tests.explore.checks.results import EXIT_CODES
+from tests.explore.journal import RECOVERED
 from tests.explore.shapes import SOURCE, STACK, STAGING
 
 NOTICE_SECONDS = 17
@@ -19,6 +20,14 @@ class Verdicts(Check):
         self._last_job = None
         """The command that has waited for the newest commit, if no step has followed it."""
         self._step_began_at = 0
+        self._unnoticed_until = {}
+        """The time until which each program that was lost with its node counts as running, by slot, build and node."""
+
+    def node_left(self, node):
+        if self.exempt(self.run.is_doing("lose-node"), "count as running until it has missed three heartbeats"):
+            for process in self.world.processes():
+                if process.node == node and process.exit_code is None:
+                    self._unnoticed_until[process.slot, process.build, node] = self.world.now() + NOTICE_SECONDS
 
     def step_began(self, step):
         self._last_job = None
@@ -70,7 +79,8 @@ class Verdicts(Check):
 
     def _may_have_recovered(self):
         was_broken = self.exempt(
-            self.run.has_done("outage", "partition", "unlucky"), "changes from failed to converged if its services recover"
+            self.run.has_done("outage", "partition", "unlucky", until=RECOVERED),
+            "changes from failed to converged if its services recover",
         )
         return was_broken or self.is_gated() or self.is_worker_stopped()
 
@@ -168,8 +178,7 @@ class Verdicts(Check):
         return [later for later in releases[place:] if all(getattr(later, field) == getattr(own, field) for field in changed)]
 
     def _has_served(self, release, stack, since, suffix):
-        has_lost_node = self.exempt(self.run.has_done("lose-node"), "count as running until it has missed three heartbeats")
-        unserved = self.witness.unserved(release, stack, since, suffix, NOTICE_SECONDS * has_lost_node)
+        unserved = self.witness.unserved(release, stack, since, suffix, self._unnoticed_until)
         return self.seems_to_work(release.part(stack)) and not unserved
 
     def _check_in_effect(self, surface, suffix=""):
