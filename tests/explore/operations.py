@@ -284,7 +284,8 @@ async def restart(run):
 
 async def _waiting_commit(run):
     source = next(one for one in (await run.world.call(SOURCES, Empty())).items if one.name == SOURCE)
-    return source.awaits or (source.seen if source.waits else "")
+    is_at_gate = any(not wait.trial for wait in source.waits)
+    return source.awaits or (source.seen if is_at_gate else "")
 
 
 @operation("approve", lambda run: run.shape.gate == "approval")
@@ -296,9 +297,9 @@ async def approve(run):
     await _approve(run, waiting)
 
 
-@operation("approve-older", lambda run: run.shape.has_staging and len(run.commits) > 1)
+@operation("approve-older", lambda run: run.shape.has_staging and not run.shape.line and len(run.commits) > 1)
 async def approve_older(run):
-    """Promote the commit before the one that waits."""
+    """Promote the commit before the one that waits. With the line, stacks are promoted instead of commits."""
     older = list(run.commits)[-2]
     has_passed = any((one.commit, one.result) == (older, "converged") for one in await run.history(STAGING))
     if not has_passed or not await _waiting_commit(run) or any(one.commit == older for one in await run.history(SOURCE)):

@@ -14,7 +14,7 @@ FACTS = {
 }
 """What a check may read from its `Run` anywhere. The rest says how the cluster was disturbed, which is an excuse."""
 
-EXEMPTIONS = {"self.exempt", "self.is_stopped", "self.awaits_data"}
+EXEMPTIONS = {"self.exempt", "self.is_stopped", "self.awaits_data", "self.awaits_member"}
 
 
 def _calls(tree, names):

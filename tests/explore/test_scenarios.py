@@ -42,7 +42,7 @@ SCENARIOS = {
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",
     "pipeline late-image +git-revert": "a commit that is reverted while it waits for its image never runs",
-    "approval late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
+    "approval@none late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
     "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
     "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
     "docker good +lose-node": "the wait for a lost node doesn't fail a good release",

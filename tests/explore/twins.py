@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
+from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import STACKS
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
@@ -154,7 +155,7 @@ class _Owner:
             self._advance(run.perform(step))
         except NotApplicable as refusal:  # its twin must be refused too
             run.log("refused:", refusal)
-        # An approval is for all stacks that wait, and so is its exit code. The result of the commit is compared instead.
+        # An approval is for all stacks that wait, and so is its exit code. The releases are compared instead.
         self._commands += [command for command in run.commands[before:] if "approve" not in command.arguments]
 
     def finish(self):
@@ -177,6 +178,8 @@ class _Owner:
         stack = next(stack for stack in (await world.call(STACKS, Empty())).items if stack.name == STACK)
         reports = {"the sync state": stack.sync}
         if self._run.shape.gate and self._commands:
-            result = await world.call(COMMIT_RESULT, CommitResultRequest(source=SOURCE, commit=self._commands[0].commit))
-            reports["the result of a commit"] = result.state
+            own = CommitResultRequest(source=SOURCE, commit=self._commands[0].commit)
+            reports["whether a commit succeeds"] = (await world.call(COMMIT_RESULT, own)).state == "converged"
+            releases = await world.call(RELEASES, ReleasesRequest(stack=STACK))
+            reports["the results of releases"] = [release.result for release in releases.items]
         return reports

@@ -66,6 +66,18 @@ class Check:
     def awaits_data(self):
         return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
 
+    def has_members(self, release):
+        """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
+        return bool(self.shape.members or (self.shape.line and self.shape.has_volume and release.replicas > 1))
+
+    def awaits_member(self):
+        """Return True while a member has no node with room for it, or with its data."""
+        release = self.run.release
+        return self.exempt(
+            self.has_members(release) and (self.run.awaits_data() or self.run.placeable(release.replicas) < release.replicas),
+            "A release of members waits for a missing one",
+        )
+
     def meets_blocked_path(self):
         """Return True if a firewall is between the entry node and the service, or a node that its new tasks may need."""
         return self.exempt(self.shape.has_probes and self.world.blocked, "a routed service or its new tasks, and isn't undone")

@@ -31,14 +31,10 @@ class Corrections(Check):
     def exited(self, process):
         if self._due and (process.build, process.exit_code) == (self._due.build, KILLED):
             is_new = any(process is other for other in self.world.processes()[self._older_processes :])
-            is_update = len({(one.build, one.secret, self._has_members(one)) for one in self.run.commits.values()}) > 1
+            is_update = len({(one.build, one.secret, self.has_members(one)) for one in self.run.commits.values()}) > 1
             fails_release = is_new and (is_update or self.shape.reverts)  # a mere change of scale recovers
             if self.exempt(fails_release and process.node not in self.run.away, "one of its new tasks is killed"):
                 self._due = None
-
-    def _has_members(self, release):
-        """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
-        return self.shape.members or (self.shape.line and self.shape.has_volume and release.replicas > 1)
 
     def committed(self, release):
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
@@ -64,9 +60,7 @@ class Corrections(Check):
             self._due = None
         if self.is_stopped() or self.meets_blocked_path() or (self.shape.has_rows and self.awaits_data()):
             return  # the release stays due
-        if self.exempt(
-            self._has_members(self.run.release) and self.run.awaits_data(), "A release of members waits for a missing one"
-        ):
+        if self.awaits_member():
             return
         release, self._due = self._due, None
         if release and all(release.part(stack).is_good for stack in self.run.group_of(STACK)):

@@ -87,7 +87,8 @@ class Requests(Check):
 
     async def command_ended(self, command):
         has_failed = command.revision and command.exit_code in (EXIT_CODES["failed"], EXIT_CODES["rolled_back"])
-        if has_failed and self.shape.is_usual and self._is_only_to_blame(build := self.run.release.build):
+        is_newest = command.commit == self.run.newest_commit
+        if has_failed and is_newest and self.shape.is_usual and self._is_only_to_blame(build := self.run.release.build):
             self.require(CAUSES[build.kind] in command.output, "a failed release doesn't say why", command.output)
             has_way_back = command.exit_code == EXIT_CODES["rolled_back"] or "`stackd rollback" in command.output
             self.require(has_way_back, "a failed release doesn't name the rollback command", command.output)

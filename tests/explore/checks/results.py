@@ -64,6 +64,8 @@ class Results(Check):
         return self.is_stopped() or self.is_worker_stopped()
 
     def _may_wait(self):
+        if self.awaits_member():
+            return True
         lacks_member = self.shape.members and len(self.run.serving()) < self.shape.replicas
         if self.exempt(lacks_member and self.run.has_done("move-member", until=RECOVERED), "A move gives up after 15 minutes"):
             return True
