@@ -1,4 +1,4 @@
-"""Whether a stack matches its files: `synced`, `out-of-sync` or `error`."""
+"""Tells whether a stack matches its files: `synced`, `out-of-sync` or `error`."""
 
 from __future__ import annotations
 
