@@ -11,6 +11,7 @@ from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
+from stackd.manager.views.commits import source_chain
 from stackd.manager.views.drift import has_left_definition, has_returned_by_hand, stack_hold
 
 SYNCED = "synced"
@@ -37,19 +38,28 @@ def stacks_behind(view: View, now: Instant) -> dict[str, str]:
         status = view.source_statuses.get(source.name)
         if status is not None:
             stacks = owned[source.name]
-            behind |= dict.fromkeys(_waiting(view, source, status, stacks, now), OUT_OF_SYNC)
+            behind |= dict.fromkeys(_waiting(view, source, {stack.name for stack in stacks}, now), OUT_OF_SYNC)
             behind |= dict.fromkeys(_broken(view, status, stacks), ERROR)
     return behind
 
 
-def _waiting(view: View, source: Source, status: SourceStatus, stacks: list[Stack], now: Instant) -> set[str]:
-    """Return the stacks whose change waits. A commit that waits as a whole may change any of them."""
-    names = {stack.name for stack in stacks}
-    if any(not wait.definition for wait in status.waits):
-        return names
-    if source.after and promotion_of(view, source, now).pending is not None:
-        return names
-    return names & {*status.held_prune, *(wait.stack for wait in status.waits)}
+def _waiting(view: View, source: Source, names: set[str], now: Instant) -> set[str]:
+    """Return those of a source's stacks whose change waits, there or in a source that it has to pass first.
+
+    A commit that waits as a whole may change any of them.
+    """
+    waiting: set[str] = set()
+    for stage in source_chain(view, source):
+        status = view.source_statuses.get(stage.name)
+        if status is None:
+            continue
+        if any(not wait.definition for wait in status.waits):
+            return names
+        if stage.after and promotion_of(view, stage, now).pending is not None:
+            return names
+        for name in (*status.held_prune, *(wait.stack for wait in status.waits)):
+            waiting.add(name.removesuffix(stage.suffix) + source.suffix)
+    return names & waiting
 
 
 def _broken(view: View, status: SourceStatus, stacks: list[Stack]) -> set[str]:
