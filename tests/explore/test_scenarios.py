@@ -14,7 +14,7 @@ SCENARIOS = {
     "scheduled unplaceable good": "a run without a node doesn't block its correction",
     "approval rollback git-revert": "the git revert after a rollback runs no migration",
     "window sick service-rollback": "a sync doesn't restore a failed release while its fix waits for the window",
-    "window unplaceable git-revert open-window": "an alarm ends when the window lets its fix in",
+    "window@none unplaceable git-revert open-window": "an alarm ends when the window lets its fix in",
     "pipeline good +good": "a second commit waits for the running migration",
     "pipeline wrong service-rollback": "a reverted release is no target for a rollback",
     "start-first new-port +rollback": "each task gets requests on the port of its own version",

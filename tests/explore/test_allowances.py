@@ -1,0 +1,70 @@
+"""An allowance ends with its reason: a bug that is planted after it is reported."""
+
+import pytest
+
+from stackd.engine.update.rule import Allowance
+from tests.explore.search import parse_scenario, simulation
+
+TOO_MANY = "2: too many serving replicas are stopped"
+
+
+async def until_most_serve(run):
+    """Wait for a moment at which a release has something to lose, although the replicas may keep crashing."""
+    for _ in range(100):
+        if 2 * sum(process.healthy_at + 1 < run.world.now() for process in run.serving()) > run.release.replicas:
+            return
+        await run.wait(1)
+
+
+def violations_after(scenario, plant):
+    """Play a scenario, with a bug from its last step on."""
+    shape, (*earlier, last) = parse_scenario(scenario)
+    with simulation(shape, seed=1) as (run, advance):
+        advance(run.play(earlier))
+        assert run.violations == {}
+        advance(until_most_serve(run))
+        plant()
+        advance(run.play([last]))
+        return run.violations
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "web slow-crash good",
+        "web@none slow-crash good",
+        "web.rollback slow-crash good",
+        "web slow-crash good good",
+        "web.continue crash good good",
+        "web scale-down scale-down scale-up scale-up good",
+        "members back-up-members good",
+    ],
+)
+def test_a_release_that_stops_all_replicas_is_reported(scenario, monkeypatch):
+    def plant():
+        monkeypatch.setattr("stackd.engine.update.updater.allowance_of", lambda *_, **__: Allowance(9, 9, 0))
+
+    assert TOO_MANY in violations_after(scenario, plant)
+
+
+@pytest.mark.parametrize("scenario", ["pair-window good", "pair-approval good", "pair-staged crash", "approval@none crash"])
+def test_a_waiting_stack_that_is_called_synced_is_reported(scenario, monkeypatch):
+    def plant():
+        monkeypatch.setattr("stackd.manager.views.sync_state._waiting", lambda *_: set())
+
+    assert violations_after(scenario, lambda: None) == {}
+    assert set(violations_after(scenario, plant)) == {"1: falsely synced in status", "1: falsely synced in the dashboard"}
+
+
+def test_one_rollback_does_not_allow_old_code_on_newer_data_later(monkeypatch):
+    def plant():
+        monkeypatch.setattr("tests.explore.shapes.Shape.on_failure", "revert")
+
+    assert "11: old code starts on newer data" in violations_after("usual.volume good rollback crash", plant)
+
+
+def test_a_restart_and_a_later_crash_do_not_allow_false_alarms(monkeypatch):
+    def plant():
+        monkeypatch.setattr("stackd.manager.views.stacks.worst_health", lambda _: "degraded")
+
+    assert "1: false alarm in status" in violations_after("usual restart kill-task", plant)
