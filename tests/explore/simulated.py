@@ -19,7 +19,7 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import RecordBuild, RecordBuildFailure, RemoveNode, UpdateNode
 from stackd.engine.state.builds import Build as BuildRow
-from stackd.engine.state.model import Service
+from stackd.engine.state.model import Service, Source
 from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.status import ListeningSocket, SourceStatus
@@ -216,7 +216,7 @@ class SimulatedWorld:
         self._routes = RouteTable(writer.view, key.open_blob)
         writer.listen(lambda changes: self._on_entry(writer, changes))
         if self._shape.is_built:
-            return sources.controller, Controller("builder", partial(self._build, writer), (BuildRow, SourceStatus))
+            return sources.controller, Controller("builder", partial(self._build, writer), (BuildRow, Source, SourceStatus))
         return (sources.controller,)
 
     async def _build(self, writer):
@@ -224,7 +224,7 @@ class SimulatedWorld:
         for source in list(writer.view.sources.values()):
             for build in wanted_builds(writer.view, source):
                 program = self._git.file(build.commit, build.recipe.dockerfile)
-                if _parse_image(program)[1].kind == "unbuildable":
+                if not self._can_build(program):
                     await writer.submit(
                         RecordBuildFailure(build=build.key, attempt=build.attempt, error="failed", principal=_BUILDER)
                     )
@@ -232,6 +232,9 @@ class SimulatedWorld:
                 name = built_name(build.stack, program.replace(":", "."))
                 image = PushedImage(name=name, content=program, size_bytes=1, pushed_at=writer.now)
                 await writer.submit(RecordBuild(build=build.key, image=image, principal=_BUILDER))
+
+    def _can_build(self, program):
+        return _parse_image(program)[1].kind != "unbuildable"
 
     def _on_entry(self, writer, changes):
         has_new_routes = self._shape.has_route and self._routes.notice(changes)

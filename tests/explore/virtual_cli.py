@@ -58,7 +58,8 @@ REPLACEMENTS = {
 async def run_command(command, manager):
     """Run `command` to its end, and fill in its exit code and output."""
     invocation = Invocation(connect=lambda *_, **__: _Daemon(manager), now=VirtualClock().now, environment={})
-    child, output = greenlet(lambda _: main.run(command.arguments, invocation)), io.StringIO()
+    child = greenlet(lambda _: main.run(command.arguments, invocation))
+    output = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
     resume, value, streams = child.switch, None, (output, output)
     while True:
         ours, (sys.stdout, sys.stderr) = (sys.stdout, sys.stderr), streams
@@ -66,7 +67,7 @@ async def run_command(command, manager):
             result = resume(value)
         finally:
             streams, (sys.stdout, sys.stderr) = (sys.stdout, sys.stderr), ours
-        command.output = output.getvalue()
+        command.output = output.buffer.getvalue().decode()
         if child.dead:
             command.exit_code = result
             return

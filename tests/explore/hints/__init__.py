@@ -1,0 +1,1 @@
+"""Tests that run the commands in hints, in the state that printed them."""

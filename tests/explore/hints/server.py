@@ -1,0 +1,154 @@
+"""One simulated server, and an owner who does what `stackd status` says."""
+
+import asyncio
+import json
+import re
+import shlex
+from contextlib import chdir
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+
+from stackd.api.cluster import UPDATE_NODE
+from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.backup.repository import Repository
+from stackd.engine.state.tag_lookups import TagLookup
+from stackd.manager.cluster.handlers import ClusterHandlers
+from stackd.manager.rehearsal.runner import RehearsalRunner
+from stackd.manager.volumes.backups import VolumeBackups
+from tests.age.world import AgeingWorld
+from tests.explore.shapes import LINE
+from tests.explore.simulated import MemoryRepository
+from tests.support.simulator.host import behaviour_of
+
+BUILT_PROGRAM = "web:built"
+
+SETTLE_SECONDS = 30
+PATIENCE_SECONDS = 900
+
+DIAGNOSIS = re.compile(r"(logs|why|history|\w+ (inspect|ps|ls)) (?!--follow)")
+"""The commands that only read, and end by themselves."""
+
+
+class Server(AgeingWorld):
+    """It has the stack `shop`, from the source `main` or from `apply`. An image's tag says how it behaves.
+
+    `behaviours` overrides that. The registry lacks the images in `unpublished`.
+    """
+
+    def __init__(self, *, uses_git):
+        super().__init__(seed=1)
+        self.uses_git = uses_git
+        self.behaviours = {}
+        self.unpublished = set()
+        self.ended = set()
+        """The kinds of problem that were seen to end."""
+        self.cluster.nodes[0].labels = ()
+        self.host.behaviour_of = lambda image: self.behaviours.get(image) or behaviour_of(image)
+        self.host.watchers.append(self._on_start)
+        self._shape = replace(self._shape, is_built=True)
+        self._git = MemoryRepository()
+        self._stack = None
+
+    def _wire_manager(self, writer, clock):
+        others = super()._wire_manager(writer, clock)
+        unused = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
+        cluster = ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=self.cluster.nodes[0].id), **unused)
+        self._handlers = {**self._handlers, UPDATE_NODE: cluster.update_node}
+        backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
+        return (*others, RehearsalRunner(writer, backups, self._planner).controller)
+
+    async def _look_up(self, image):
+        return TagLookup(image=image, code="image.registry.missing" if image in self.unpublished else "")
+
+    async def _build(self, writer):
+        if all(source.builder for source in writer.view.sources.values()):
+            await super()._build(writer)
+
+    def _can_build(self, program):
+        return program not in self.obstructed
+
+    def _on_start(self, host, container):
+        if container.image in self.obstructed:
+            self._loop.call_later(0.5, host.end, container, 1)
+
+    def obstruct(self, image):
+        """Make an image's programs or builds fail until `obstructed` is cleared."""
+        self.obstructed.add(image)
+        for container in list(self.host.containers.values()):
+            if container.running and container.image == image:
+                self.host.end(container, 1)
+
+    async def add_backup_target(self):
+        await self.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x")))
+
+    async def declare(self, text):
+        """Let a source manage the cluster with this file."""
+        self._git.cluster_files = {"cluster.yaml": text}
+        await self.type(f"source add ops --detach --git {self.repository} --cluster")
+        await asyncio.sleep(SETTLE_SECONDS)
+
+    async def type(self, line):
+        await self.stackd(*shlex.split(line))
+
+    async def deploy(self, settings=None, extension=None, **services):
+        """Deploy these services, whatever comes of it. `extension` is the stack's `x-stackd`."""
+        is_first = self._stack is None
+        top = {"defaults": LINE} | (extension or {})
+        self._stack = json.dumps({"services": services, "volumes": {"data": {}}, "x-stackd": top})
+        if self.uses_git:
+            settings = json.dumps({"defaults": LINE} | (settings or {}))
+            self.push({"shop/stack.yaml": self._stack, "shop/Dockerfile": BUILT_PROGRAM, ".stackd.yaml": settings})
+            if is_first:
+                await self.type(f"source add main --detach --git {self.repository}")
+            await self.start("sync", "main")
+        else:
+            await self._apply("--detach")
+        await asyncio.sleep(SETTLE_SECONDS)
+
+    async def _apply(self, options):
+        with TemporaryDirectory() as directory, chdir(directory):
+            Path("shop.yaml").write_text(self._stack)
+            await self.type(f"apply -f shop.yaml --yes {options}")
+
+    async def problems(self, kind=None):
+        return [problem for problem in (await self.call(STATUS, Empty())).problems if kind in (None, problem.kind)]
+
+    async def meet(self, kind):
+        """Wait for a problem, run the commands that its hint offers for a diagnosis, and return it."""
+        for _ in range(PATIENCE_SECONDS // 5):
+            if problems := await self.problems(kind):
+                for line in filter(DIAGNOSIS.match, _commands_in(problems[0])):
+                    await self.type(line)
+                return problems[0]
+            await asyncio.sleep(5)
+        raise AssertionError(f"no problem of the kind {kind}: {await self.problems()}")
+
+    async def follow(self, problem, choice):
+        """Run the command of a hint that has the word `choice`, and require that the problem ends."""
+        if choice == "--retry" and "repeat `stackd apply` with `--retry`" in problem.next:
+            await self._apply(choice)
+        else:
+            lines = [line for line in _commands_in(problem) if choice in line.split()]
+            assert lines, problem.next
+            await self.type(lines[0].replace("NODE", self.host.hostname))
+        await asyncio.sleep(SETTLE_SECONDS)
+        await self.see_end(problem)
+
+    async def edit(self, problem, advice, **services):
+        """Deploy the change that a hint describes with the words `advice`, and require that the problem ends."""
+        assert advice in problem.next, problem.next
+        await self.deploy(**services)
+        await self.see_end(problem)
+
+    async def see_end(self, problem):
+        left = [other for other in await self.problems(problem.kind) if other.subject == problem.subject]
+        assert not left, f"after {problem.next!r}: {left}"
+        self.ended.add(problem.kind)
+
+
+def _commands_in(problem):
+    return re.findall(r"`stackd ([^`]*)`", problem.next)
