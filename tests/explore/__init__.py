@@ -8,6 +8,7 @@ paths               those that block the paths between nodes, and the world in w
 witness             what is true, judged by the programs and the commits alone
 checks/             one module for each guarantee             to add one, add its class to CHECKS
 data/               the operations and the world of guarantee 7
+hints/              the problems of one server                to add one, decorate a story with @story
 twins               guarantee 10: each history with and without an event from `neighbours`
 run                 one sequence: its steps, and what users asked for
 journal             the past of a run, by which allowances end

@@ -8,21 +8,12 @@ from tests.explore.search import parse_scenario, simulation
 TOO_MANY = "2: too many serving replicas are stopped"
 
 
-async def until_most_serve(run):
-    """Wait for a moment at which a release has something to lose, although the replicas may keep crashing."""
-    for _ in range(100):
-        if 2 * sum(process.healthy_at + 1 < run.world.now() for process in run.serving()) > run.release.replicas:
-            return
-        await run.wait(1)
-
-
 def violations_after(scenario, plant):
     """Play a scenario, with a bug from its last step on."""
     shape, (*earlier, last) = parse_scenario(scenario)
     with simulation(shape, seed=1) as (run, advance):
         advance(run.play(earlier))
         assert run.violations == {}
-        advance(until_most_serve(run))
         plant()
         advance(run.play([last]))
         return run.violations

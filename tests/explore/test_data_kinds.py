@@ -8,7 +8,7 @@ from tests.explore.data.operations import BACKUP_SECONDS
 from tests.explore.run import Step
 from tests.explore.search import replay, simulation
 from tests.explore.shapes import ANONYMOUS, SHAPES, Shape
-from tests.explore.test_hints import hints_of
+from tests.explore.terminal import hints_of
 
 
 @pytest.mark.parametrize(

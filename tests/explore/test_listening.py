@@ -9,7 +9,7 @@ from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.posting.plan_facts import rollout_notes
 from tests.explore.operations import NO_TIMEOUT, deploy_files
 from tests.explore.search import simulation
-from tests.explore.shapes import SHAPES, SOURCE, STACK, Build
+from tests.explore.shapes import SHAPES, SOURCE, STACK, Build, shape_named
 
 
 def with_route_to(run, build, port):
@@ -47,13 +47,13 @@ def planned(run, advance):
     ("shape", "ready", "requests", "survives_crash"),
     [
         ("usual@none", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual.volume", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual", READY, "go to ready tasks throughout", True),
-        ("start-first", READY, "go to ready tasks throughout", True),
+        ("usual.volume@1.2", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
+        ("usual@1.2", READY, "go to ready tasks throughout", True),
+        ("start-first@none", READY, "go to ready tasks throughout", True),
     ],
 )
 def test_a_plan_foretells_the_outcome_and_its_conditions(shape, ready, requests, survives_crash):
-    with simulation(SHAPES[shape], seed=1) as (run, advance):
+    with simulation(shape_named(shape), seed=1) as (run, advance):
         service = planned(run, advance)
     assert (service.ready, not service.if_crashes) == (ready, survives_crash)
     assert f"requests   {requests}; open connections get 1 s (drain_time) before the stop signal" in rollout_notes(service)

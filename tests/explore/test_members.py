@@ -10,7 +10,7 @@ from stackd.backup.snapshots import CONSISTENT_TAG, UNCLEAN_TAG
 from tests.explore.members import add_target
 from tests.explore.search import replay, simulation
 from tests.explore.shapes import SHAPES, Shape
-from tests.explore.test_hints import enter
+from tests.explore.terminal import enter
 
 
 class OneVolumeName(Shape):

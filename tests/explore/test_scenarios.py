@@ -1,5 +1,7 @@
 """Scenarios that once violated a guarantee. Trace one with `python -m tests.explore SCENARIO`."""
 
+import re
+
 import pytest
 
 from tests.explore.search import replay
@@ -115,3 +117,9 @@ SCENARIOS = {
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_scenario_keeps_the_guarantees(scenario):
     assert replay(scenario) == {}, SCENARIOS[scenario]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scenario", [scenario for scenario in SCENARIOS if not re.search("@|^application", scenario)])
+def test_a_scenario_keeps_the_guarantees_without_the_line(scenario):
+    assert replay(scenario.replace(" ", "@none ", 1)) == {}, SCENARIOS[scenario]

@@ -5,7 +5,10 @@ import math
 from tests.explore.checks.check import Check
 from tests.explore.journal import RECOVERED, SETTLED
 from tests.explore.shapes import STACK, WEB
-from tests.explore.world import KILLED, REPORT_SECONDS, STOPPED
+from tests.explore.world import CRASHED, KILLED, REPORT_SECONDS, STOPPED
+
+STOP_SECONDS = 2
+"""Enough for a stop that has been decided: the drain time, and the exit."""
 
 
 class Availability(Check):
@@ -18,8 +21,6 @@ class Availability(Check):
         self._taken = 0
         """The replicas that went with a node or were killed, and may not have been replaced yet."""
         self._evicted = []
-        self._stopped_at = {}
-        """When the current step has stopped each replica that had been serving for long enough to be known."""
         self._has_started_bad_build = False
         """Whether `stackd start` has started a bad build that a good one has yet to replace."""
         self._has_bad_release = False
@@ -35,22 +36,7 @@ class Availability(Check):
             if after.replicas < before.replicas and after.replicas in (past.replicas for past in self.run.commits.values()):
                 self._replicas = min(self._replicas, after.replicas)  # a rollback has undone a scale-up
 
-    def step_began(self, step):
-        self._stopped_at.clear()
-
-    def _check_batch(self):
-        """Require that serving replicas are replaced in batches, even those of a build that is going to crash."""
-        back = {
-            process.slot
-            for process in self.world.processes()
-            if self._stopped_at.get(process.slot, math.inf) < process.ended_at and process.healthy_at <= self.world.now()
-        }
-        down = {process.slot for process in self.run.running("web") if process.slot in self._stopped_at} - back
-        batch = self.shape.parallelism or math.inf
-        self.require(len(down) <= batch or self._continues(), "too many serving replicas are stopped", *down)
-
     def started(self, process):
-        self._check_batch()
         is_at_once = self.exempt(self.run.is_doing("start"), "may start all replicas of a stopped service at once")
         if is_at_once and process.role == "web" and not process.build.is_good:
             self._has_started_bad_build = True
@@ -74,32 +60,37 @@ class Availability(Check):
             return True
         return self._has_bad_release
 
-    def _continues(self):
-        return self.exempt(self.shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`")
-
-    def _allowance(self):
-        """Return how many replicas the releases so far may cost."""
+    def _allowance(self, is_chosen=False):
+        """Return how many replicas the releases so far may cost. Known crashes excuse no stop that `is_chosen`."""
         shape, batch = self.shape, self.shape.parallelism or math.inf
-        if self._continues():
+        if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
         lost = self.exempt(self._lost_to_late_crashes(), "the replicas that were replaced by then are lost")
+        if is_chosen:
+            decided_at = self.world.now() - STOP_SECONDS
+            lost = [process for process in lost if process.exit_code == CRASHED and process.ended_at >= decided_at]
         if lost and shape.delay and not self._has_started_bad_build:
             return batch
-        return lost + (batch if self._stops_first() else 0)
+        return len(lost) + (batch if self._stops_first() else 0)
+
+    def _is_chosen(self, process):
+        """Return True if stackd has stopped a process ahead of its successor, knowing that it served."""
+        known_at = process.healthy_at + (REPORT_SECONDS if self.shape.on_docker else 1)
+        return process.exit_code == STOPPED and self._stops_first() and known_at <= self.world.now()
 
     def _lost_to_late_crashes(self):
-        """Count the replicas that a build which crashes after `monitor` has taken, and that no good one has taken back."""
+        """Return the last process that has served in each replica, if it has ended and its build crashes after `monitor`."""
         served = [
             process
             for process in self.world.processes()
             if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now()
         ]
         last = {
-            process.slot: process.build
+            process.slot: process
             for process in sorted(served, key=lambda process: (process.ended_at, process.build.is_good))
             if process.build.outlasts_monitor
         }
-        return sum(map(self.crashes_late, last.values()))
+        return [process for process in last.values() if self.crashes_late(process.build) and process.exit_code is not None]
 
     def _serving(self):
         return sum(one.build.is_good or not self.shape.has_canary for one in self.run.serving())
@@ -111,11 +102,8 @@ class Availability(Check):
             if is_copied or self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
                 self._taken += 1
             else:
-                needed = self._replicas - self._allowance() - self._taken
+                needed = self._replicas - self._allowance(self._is_chosen(process)) - self._taken
                 self.require(self._serving() >= needed, "too many serving replicas are stopped", process)
-                known_at = process.healthy_at + (REPORT_SECONDS if self.shape.on_docker else 1)
-                if process.exit_code == STOPPED and self.crashes_late(process.build) and known_at <= self.world.now():
-                    self._stopped_at[process.slot] = self.world.now()
 
     def routes_changed(self):
         for process, port in self.world.backends().values():

@@ -19,6 +19,7 @@ from stackd.engine.state.tag_lookups import TagLookup
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.age.world import AgeingWorld
 from tests.explore.shapes import LINE
 from tests.explore.simulated import MemoryRepository
@@ -87,8 +88,10 @@ class Server(AgeingWorld):
 
     async def declare(self, text):
         """Let a source manage the cluster with this file."""
-        self._git.cluster_files = {"cluster.yaml": text}
-        await self.type(f"source add ops --detach --git {self.repository} --cluster")
+        self._git.cluster_files = {CLUSTER_FILE: text.encode()}
+        await self.type(f"source add ops --detach --git {self.repository} --ref cluster --manage-cluster")
+        await asyncio.sleep(1)
+        await self.type("approve ops --yes")
         await asyncio.sleep(SETTLE_SECONDS)
 
     async def type(self, line):

@@ -25,6 +25,7 @@ NIGHTLY = {"schedule": "0 3 * * *"}
 NIGHTLY_JOB = JOB | {"x-stackd": {"run": NIGHTLY}}
 BACKED_UP = WEB | DATA | {"x-stackd": {"backup": NIGHTLY}}
 AFTER_JOB = {"depends_on": {"job": {"condition": "service_completed_successfully"}}}
+AFTER_WEB = {"depends_on": {"web": {"condition": "service_healthy"}}}
 CHECKED = {"healthcheck": {"test": ["CMD", "true"]}}
 
 
@@ -75,6 +76,14 @@ async def fix_a_failed_release(server, kind):
     await server.deploy(web=WEB)
     await server.deploy(web={"image": "web:exits-1-after-1s", "x-stackd": {"on_failure": "keep"}})
     await server.edit(await server.meet(kind), "deploy a version that works", web=NEWER)
+
+
+@story("revert-failed")
+async def fix_a_release_whose_predecessor_no_longer_starts(server, kind):
+    await server.deploy(web=WEB, worker={"image": "worker:1"})
+    server.obstructed.add("web:1")
+    await server.deploy(web=NEWER, worker={"image": "worker:exits-1-after-1s"} | AFTER_WEB)
+    await server.edit(await server.meet(kind), "deploy a fix", web=NEWER, worker={"image": "worker:2"})
 
 
 @story("failing")
@@ -180,6 +189,7 @@ async def continue_after_a_canary(server, kind):
 @story("drift", needs_git=True)
 async def return_to_the_cluster_file(server, kind):
     await server.declare(f"nodes: {{{server.host.hostname}: {{labels: {{disk: ssd}}}}}}")
+    await server.follow(await server.meet("unbound-node"), "--bind")
     await server.update_node(0, labels=(("disk", "hdd"),))
     await server.follow(await server.meet(kind), "sync")
 
@@ -296,7 +306,7 @@ async def stop_a_run_that_hangs(server, kind):
 
 @story("run-blocked")
 async def stop_a_run_whose_dependency_fails(server, kind):
-    job = NIGHTLY_JOB | {"depends_on": {"web": {"condition": "service_healthy"}}}
+    job = NIGHTLY_JOB | AFTER_WEB
     await server.deploy(web={"image": "web:fails-at-start"} | CHECKED, job=job)
     await server.start("run", "shop_job")
     await server.follow(await server.meet(kind), "--stop")

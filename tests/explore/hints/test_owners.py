@@ -1,15 +1,13 @@
 """Provokes problems under each kind of owner and gate, runs the commands in their hints, and checks that they help."""
 
 import re
-import shlex
 
 import pytest
 
-from stackd.api.control.service import STATUS
-from stackd.api.rpc.method import Empty
-from tests.explore.operations import commit, is_window_open
+from tests.explore.operations import is_window_open
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES, SOURCE, STACK, WEB, Build
+from tests.explore.terminal import enter, hints_of, release
 
 OWNERS = {
     "git": ("stop-first", ""),
@@ -37,19 +35,6 @@ CASES = [
 ]
 
 
-async def enter(run, line):
-    command = await run.world.start(*shlex.split(line))
-    for _ in range(200):
-        if command.exit_code is not None:
-            break
-        await run.wait(1)
-    return command
-
-
-async def hints_of(run, kind):
-    return [one.next for one in (await run.world.call(STATUS, Empty())).problems if one.kind == kind]
-
-
 async def follow_hint(run, kind):
     (hint,) = await hints_of(run, kind)
     remedy, _, _ = hint.partition("if the cause is gone")  # these causes last
@@ -60,11 +45,6 @@ async def follow_hint(run, kind):
         assert command.exit_code == 0, (line, command.output)
     await run.wait(30)
     assert not await hints_of(run, kind), hint
-
-
-async def release(run, kind):
-    await commit(run, run.release._replace(build=Build(len(run.commits), kind)))
-    await run.wait(30)
 
 
 @pytest.mark.parametrize(("owner", "problem"), CASES)
