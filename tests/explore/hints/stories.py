@@ -186,10 +186,15 @@ async def continue_after_a_canary(server, kind):
 # Sources
 
 
+@story("unbound-node", needs_git=True)
+async def bind_the_server_to_its_entry(server, kind):
+    await server.declare(f"nodes: {{{server.host.hostname}: {{labels: {{disk: ssd}}}}}}")
+    await server.follow(await server.meet(kind), "--bind")
+
+
 @story("drift", needs_git=True)
 async def return_to_the_cluster_file(server, kind):
-    await server.declare(f"nodes: {{{server.host.hostname}: {{labels: {{disk: ssd}}}}}}")
-    await server.follow(await server.meet("unbound-node"), "--bind")
+    await bind_the_server_to_its_entry(server, "unbound-node")
     await server.update_node(0, labels=(("disk", "hdd"),))
     await server.follow(await server.meet(kind), "sync")
 
