@@ -1,6 +1,7 @@
 """The real world: daemons in network namespaces, a git repository, and shell programs that are observed in /proc."""
 
 import asyncio
+import json
 import math
 import os
 import signal
@@ -22,6 +23,13 @@ _UNKNOWN_EXIT_CODE = -1
 _HEALTHY = "dev/shm/healthy"
 _MISSING_MOUNT = {"type": "bind", "source": "/nonexistent/image", "target": "/mnt", "read_only": True}
 """These tasks run without images. A node rejects this mount at the same step as an image that it can't pull."""
+
+
+def _without_images(text):
+    """Return a stack file whose tasks may run on the host's filesystem, which the `defaults` line rules out."""
+    stack = json.loads(text)
+    stack.setdefault("x-stackd", {})["executor"] = "auto"
+    return json.dumps(stack)
 
 
 @contextmanager
@@ -69,7 +77,8 @@ class RealWorld:
         }
 
     def push(self, files):
-        return self._git.commit(files)
+        stacks = {path: _without_images(text) for path, text in files.items() if path.endswith("/stack.yaml")}
+        return self._git.commit(files | stacks)
 
     async def start(self, *arguments):
         command, process = Command(arguments), self._commands.enter_context(self._manager.cli_in_background(*arguments))
