@@ -23,6 +23,7 @@ WITHOUT_STORY = {
         "backup-folder",
         "errors",
         "out-of-memory",
+        "ready",
         "run-waiting",
         "starting",
         "volume-options",
