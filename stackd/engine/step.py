@@ -150,7 +150,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("release checks", partial(advance_checks, draft, dirty))
     run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
-    run_stage("stuck tiers", partial(follow_outcomes, draft))
+    run_stage("checked tiers", partial(follow_outcomes, draft))
     run_stage("ordered stops", partial(review_ordered_stops, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     run_stage("failed reverts", partial(watch_reverts, draft, dirty))

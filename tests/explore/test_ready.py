@@ -91,11 +91,11 @@ def play(first, story):
         with mock.patch("stackd.agent.tasks.ready_probe.ask", site.ask):
             async with site.running():
                 site.first = await site.apply(first)
-                visitor = asyncio.create_task(site.visit())
+                site.visitor = asyncio.create_task(site.visit())
                 try:
                     await story(site)
                 finally:
-                    visitor.cancel()
+                    site.visitor.cancel()
 
     run(main())
 
@@ -295,6 +295,7 @@ def test_a_tier_that_breaks_the_unchanged_routed_service_is_rolled_back(command)
         else:
             released = await site.expect(6, site.run("service", "update", "--image", "errors:2", "shop_back"))
         assert "since the switch, shop_web.1 answers GET /up with status 502" in released.output
+        assert command != "apply" or "shop_web.1 is not ready: it answers GET /up with status 502" in released.output
         assert (site.serving("web"), site.images("back")) == (front, ["app:1"])
 
     play(tiers("app:1"), story)
@@ -338,6 +339,22 @@ def test_the_minute_begins_when_the_dependencies_are_ready():
         assert released.seconds > 100
 
     play(tiers("app:1", ""), story)
+
+
+@pytest.mark.parametrize("files", [stack, tiers], ids=["its own request", "the last request"])
+@pytest.mark.parametrize(("image", "left"), [("warms:2", "warms:2"), ("errors:2", "app:1")])
+def test_a_new_leader_judges_by_new_answers(files, image, left):
+    async def story(site):
+        await site.apply(files(image), "--detach")
+        await asyncio.sleep(25)
+        site.visitor.cancel()
+        await site.simulated.kill_manager()
+        await asyncio.sleep(70)
+        await site.simulated.start_manager()
+        await asyncio.sleep(100)
+        assert site.images("web" if files is stack else "back") == [left]
+
+    play(files("app:1"), story)
 
 
 def test_the_key_is_refused_while_a_node_would_ignore_it():

@@ -39,6 +39,7 @@ from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary
 from stackd.engine.update.check_failures import find_failing_task
+from stackd.engine.update.release_check import restart_rounds
 from stackd.engine.update.rollout import act_on_failure, describe_blocking_task, put_rollout
 from stackd.engine.update.standby import hand_over
 from stackd.spec.stack import FailureAction, RestartCondition
@@ -204,6 +205,7 @@ def describe_missed_deadline(view: View, service: Service) -> Cause:
 
 def restart_deadlines(draft: Draft) -> None:
     """Give every running deadline its full time again, because nothing could progress while there was no leader."""
+    restart_rounds(draft)
     for rollout in [one for one in draft.rollouts.values() if one.state in ACTIVE and not one.monitor_until]:
         draft.put(replace(rollout, progress_at=draft.now))
     for outcome in [one for state in UNFINISHED for one in draft.outcomes_in(state) if one.deadline.at]:

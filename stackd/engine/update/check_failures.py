@@ -10,7 +10,7 @@ from stackd.base.time import Instant, after
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.dependencies import dependencies_of, desired_task_count, reachable
 from stackd.engine.slots.readiness import ready_at
-from stackd.engine.slots.ready_answers import answer_of, declared_path, must_pass, ready_tasks
+from stackd.engine.slots.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_finished, is_live, is_lost, slots_of
@@ -38,11 +38,12 @@ def find_failing_task(view: View, service: Service) -> FailingTask | None:
     """Return the task of an update that has answered 5xx for longest. While a dependency is down, return None, and
     leave it to the progress deadline.
     """
-    if not declared_path(service) or active_rollout(view, service) is None:
+    check = check_of(view, service)
+    if check is None or not declared_path(service) or active_rollout(view, service) is None:
         return None
     failing = []
     for task in view.each_task_of_service(service.id):
-        answer = answer_of(view, service, task)
+        answer = answer_of(view, service, task, check.asked_at)
         is_starting = view.status_of(task.id).state is TaskState.STARTING and is_live(task) and not is_lost(view, task)
         if is_starting and answer is not None and answer.errors_since and must_pass(view, service, task):
             failing.append((task, answer))

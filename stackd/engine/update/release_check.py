@@ -19,7 +19,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Stack, Task
 from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
-from stackd.engine.state.ready_checks import CheckPhase, ReadyAnswer, Rejection, ReleaseCheck
+from stackd.engine.state.ready_checks import ERROR_WAIT, CheckPhase, ReadyAnswer, Rejection, ReleaseCheck
 from stackd.engine.state.view import View
 from stackd.engine.update.check_failures import (
     describe_answer,
@@ -49,6 +49,14 @@ def follow_outcomes(draft: Draft) -> None:
         for id in (id for id in check.tiers if id in changed):
             if _is_stuck_outcome(draft.former(ServiceOutcome, id)) != _is_stuck_outcome(draft.outcomes.get(id)):
                 draft.more[id] = None
+
+
+def restart_rounds(draft: Draft) -> None:
+    """Ask all tasks again, because their answers may have changed while there was no leader."""
+    for stack in list(draft.stacks.values()):
+        check = stack.release_check
+        if check is not None and check.phase is not CheckPhase.IDLE:
+            draft.put(replace(stack, release_check=replace(check, asked_at=draft.now)))
 
 
 def _checks_of(draft: Draft, ids: Iterable[str]) -> list[tuple[Stack, ReleaseCheck]]:
@@ -120,10 +128,12 @@ class _Pass:
             if not answers or any(answer is not None and not answer.fails for _, answer in answers):
                 continue
             causes = [describe_answer(service, task, answer) for task, answer in answers if answer is not None]
-            if self._has_come(failure_time(service, check.asked_at, self._tiers), service):
-                cause = min(causes, default=f"{service.name} does not answer GET {service.submitted.settings.ready_path}")
-                return self._rest(stuck, self._reject(service, f"since the switch, {cause}"))
-            is_waiting = True
+            if not causes:  # a node reports even a timeout, so its silence is no evidence
+                is_waiting |= not self._has_come(after(check.asked_at, ERROR_WAIT), service)
+            elif self._has_come(failure_time(service, check.asked_at, self._tiers), service):
+                return self._rest(stuck, self._reject(service, f"since the switch, {min(causes)}"))
+            else:
+                is_waiting = True
         return check if is_waiting else self._rest(stuck, check.rejection)
 
     def _watch_stuck_tiers(self) -> ReleaseCheck | None:

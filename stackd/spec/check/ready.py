@@ -16,10 +16,10 @@ def check_ready(service: ServiceDocument, problems: PathProblems) -> None:
     if mode_of(service) in JOB_MODES:
         problems.key_error("spec.deploy.mode", f"{key} is not possible for a job, which gets no requests", key, "remove it")
     elif not ready.path:
-        problems.key_error("spec.key.missing", f"{key} needs a path", key, "add one, such as path: /up")
+        problems.key_error("spec.value.form", f"{key} needs a path", key, "add one, such as path: /up")
     elif not ready.port and not _has_routed_port(service):
         hint = f"name the port on which it listens, as in ready: {{path: {ready.path}, port: 8000}}"
-        problems.key_error("spec.key.missing", f"{key} needs a port, because no route leads to {service.name}", key, hint)
+        problems.key_error("spec.value.form", f"{key} needs a port, because no route leads to {service.name}", key, hint)
 
 
 def _has_routed_port(service: ServiceDocument) -> bool:
