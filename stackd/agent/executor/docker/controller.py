@@ -328,6 +328,10 @@ class DockerController:
             return _GONE
         if self._unannounced is not None:
             await self._open(self._unannounced)
+        with self._host.container_networks.hiding_at_exit(self._context.id):
+            return await self._until_ended(on_oom_kills)
+
+    async def _until_ended(self, on_oom_kills: Callable[[int], None] | None) -> ExitStatus:
         watched = self._host.watch.track(self._container.id)
         while True:
             change = watched.next_change()

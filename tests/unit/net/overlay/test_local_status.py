@@ -40,3 +40,27 @@ def test_network_refresh_recomputes_only_the_service_of_a_changed_task(monkeypat
     effective.set_status(TaskId("t7"), SERVING)
     effective.refresh(desired)
     assert computed == ["s7"]
+
+
+@pytest.mark.parametrize(
+    ("successor", "serves", "chosen"),
+    [
+        ({}, True, "10.0.0.2"),
+        ({}, False, "10.0.0.1"),
+        ({"host": "192.0.2.2"}, False, "10.0.0.2"),
+        ({"host": "192.0.2.2", "balanced": False}, False, "10.0.0.1"),
+        ({"host": "192.0.2.2", "is_cut_off": True}, False, "10.0.0.1"),
+    ],
+)
+def test_predecessor_gets_connections_only_while_its_successor_cannot(successor, serves, chosen):
+    members = (
+        NetworkMember(task_id="old", node_id="n", slot=1, v4="10.0.0.1"),
+        NetworkMember(task_id="new", node_id="n", slot=1, v4="10.0.0.2", relieves="old", **successor),
+        NetworkMember(task_id="other", node_id="m", slot=2, v4="10.0.0.3", host="192.0.2.2"),
+    )
+    service = NetworkService(id="web", name="web", stack="", v4="10.0.1.1", members=members)
+    effective = EffectiveNetworks()
+    effective.set_status("old", SERVING)
+    effective.set_status("new", LocalTaskStatus(serves=serves, networks=frozenset({FRONT})))
+    effective.refresh({FRONT: DesiredNetwork(id=FRONT, name="front", services=(service,))})
+    assert effective.backends[FRONT] == {"10.0.1.1": (chosen, "10.0.0.3")}

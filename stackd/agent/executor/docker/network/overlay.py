@@ -43,6 +43,7 @@ from stackd.engine.state.model import AttachedContainer
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.dns.sockets import ADDRESS
 from stackd.net.kernel.nftables import NftFailed, has_nft
+from stackd.util.process_exit import wait_for_exit
 
 log = logging.getLogger(__name__)
 
@@ -338,6 +339,24 @@ class ContainerNetworks:
         else:
             self._resolver.hide(task_id)
         self.overlay.serve(task_id, serves=present)
+
+    @contextmanager
+    def hiding_at_exit(self, task_id: TaskId) -> Iterator[None]:
+        """Take a task out of load balancing as soon as its process exits during the block. Docker reports that much later."""
+        watching = asyncio.create_task(self._hide_at_exit(task_id), name=f"exit of {task_id}")
+        try:
+            yield
+        finally:
+            watching.cancel()
+
+    async def _hide_at_exit(self, task_id: TaskId) -> None:
+        try:
+            record = self._directory(task_id).record()
+            if record is not None and record.init:
+                await wait_for_exit(int(record.init.partition(" ")[0]))
+                await asyncio.to_thread(self.overlay.serve, task_id, serves=False)
+        except (OSError, NftFailed) as error:
+            log.info("the task stays in load balancing until Docker reports its exit: task=%s error=%s", task_id, error)
 
     async def withdraw(self, task_id: TaskId) -> None:
         """Remove an exited container from DNS and load balancing, and close the sockets that keep its network namespace
