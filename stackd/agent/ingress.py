@@ -33,8 +33,8 @@ from stackd.net.kernel import namespaces, sock_diag
 class IngressNode:
     """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`.
 
-    `report_now` is called when there are new response counts for a canary task, because they must reach the manager before the
-    next heartbeat.
+    `report_now` is called when there are new counts of server errors or of a canary's responses, which must reach the manager
+    before the next heartbeat.
     """
 
     def __init__(

@@ -114,17 +114,17 @@ class IngressHost(Protocol):
 class IngressReconciler:
     """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe.
 
-    `on_canary_traffic` is called in the reconciler's thread when `traffic` has counts that the leader needs at once.
+    `on_urgent_traffic` is called in the reconciler's thread when `traffic` has counts that the leader needs at once.
     """
 
     def __init__(
-        self, host: IngressHost, access_log: Path = Path(os.devnull), on_canary_traffic: Callable[[], object] = lambda: None
+        self, host: IngressHost, access_log: Path = Path(os.devnull), on_urgent_traffic: Callable[[], object] = lambda: None
     ) -> None:
         self.traffic = TrafficMeter()
         self.warning = ""
         """The reason why routes aren't being served, or "" if there is no problem."""
         self._host = host
-        self._on_canary_traffic = on_canary_traffic
+        self._on_urgent_traffic = on_urgent_traffic
         self._access_log = access_log
         self.desired = self._received = NO_INGRESS
         """The last whole update, and the same with the parts of an update that is still arriving."""
@@ -250,9 +250,11 @@ class IngressReconciler:
         if has_changed or is_check or is_new:
             self._route_failure = self._runtime.apply(desired)
         if self._runtime.measure_canaries(self.traffic):
-            self._on_canary_traffic()
+            self._on_urgent_traffic()
         if is_check:
             self._runtime.measure(self.traffic)
+            if self.traffic.has_errors:  # a release may end before the next heartbeat
+                self._on_urgent_traffic()
             rotate_logs(self._folder, self._access_log)
         if not has_changed:
             self._abort_hung_connections(self._folder / NAMESPACE, self._runtime.remove_drained())

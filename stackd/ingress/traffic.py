@@ -75,6 +75,12 @@ class TrafficMeter:
         self._previous_compared: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]] = {}
         self._compared: dict[TaskId, Counts] = {}
 
+    @property
+    def has_errors(self) -> bool:
+        """Return True if a route has 5xx responses that are yet to be reported."""
+        with self._lock:
+            return any(counts[STATUS_CLASSES.index("5xx")] for counts in self._routes.values())
+
     def restart(self) -> None:
         """Record that HAProxy has just been started, so that its counters are known to begin at zero. That isn't so for an
         HAProxy that was already running when the daemon started.

@@ -31,6 +31,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `failure`: an ID that the problems of one failed release share. It begins with the ID of the release's revision. One of
       them describes the failure, and each other `is_consequence`.
     - `build`: identifies the build that a builder is to run.
+    - `down`: the routes that visitors can't use because of it. `what` begins with them.
     """
 
     level: str
@@ -59,6 +60,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     failure: str = ""
     is_consequence: bool = False
     build: str = ""
+    down: tuple[str, ...] = ()
 
 
 class WarningView(View, frozen=True, kw_only=True):

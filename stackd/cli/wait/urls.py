@@ -40,7 +40,17 @@ def url_lines(urls: Sequence[UrlView]) -> list[str]:
 def deployment_warnings(status: StatusView, stacks: Set[str], urls: Sequence[UrlView]) -> list[ProblemView]:
     """Return the reasons why converged stacks may still not work."""
     concerned = stacks if all(one.served for one in urls) else {*stacks, ""}  # such as a missing entry node
-    kinds = ("port", "ready", "name", "out-of-memory", "limits", "volume-options", "backup-folder", "backup-writers")
+    kinds = (
+        "port",
+        "ready",
+        "name",
+        "out-of-memory",
+        "limits",
+        "volume-options",
+        "backup-folder",
+        "backup-writers",
+        "release-errors",
+    )
     return [one for one in status.problems or () if one.kind in kinds and one.stack in concerned]
 
 

@@ -21,6 +21,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.problem_folding import FoldedProblem, fold_problems
 from stackd.manager.views.canaries import CANARY
+from stackd.manager.views.outages import without_outage
 from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.traffic import SERVER_ERRORS
 from stackd.notify.message import Notification
@@ -205,7 +206,7 @@ def _identity(problem: ProblemView) -> tuple[str, str]:
     if problem.level == ACT and problem.kind == "node":
         return f"node:{problem.subject}:{_checksum(problem.what)}", f"node {problem.subject}"
     group = _group(problem.kind, problem.code, problem.subject)
-    return f"{group}:{_checksum(problem.what)}", group
+    return f"{group}:{_checksum(without_outage(problem))}", group
 
 
 def _group(kind: str, code: str, subject: str) -> str:

@@ -31,7 +31,7 @@ from stackd.manager.views.service_health import failure_cause
 from stackd.manager.views.traffic import SERVER_ERRORS
 
 _HOLDS = ("held", "stack-held")
-_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})
+SERVICE_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})
 _SYMPTOMS = (SERVER_ERRORS, UNSERVED_PORT, "out-of-memory")
 
 
@@ -85,7 +85,7 @@ class _Origins:
             return self._of_held_commits.get((source.name, source.hold.commit))
         if problem.kind == "promotion" and source is not None:
             return self._of_promotion(source, problem.stack)
-        if problem.kind in _FAILURES or problem.kind in _SYMPTOMS:
+        if problem.kind in SERVICE_FAILURES or problem.kind in _SYMPTOMS:
             return self._of_service(problem)
         return None
 
@@ -97,7 +97,7 @@ class _Origins:
         if release is None or release.has_worked:
             return None
         has_returned = release.replaced_at or current_rollback(self._view, service) is not None
-        if has_returned and problem.kind in _FAILURES and problem.kind != "rolled-back":
+        if has_returned and problem.kind in SERVICE_FAILURES and problem.kind != "rolled-back":
             return None
         return release
 
@@ -119,7 +119,7 @@ class _Origins:
 def _main_problem(view: View, release: Release, candidates: Sequence[ProblemView]) -> ProblemView | None:
     """Choose the problem that describes a failure: the hold after a revert, or else that of the service which failed."""
     holds = [problem for problem in candidates if problem.kind in _HOLDS and problem.stack in ("", release.stack)]
-    services = [problem for problem in candidates if problem.kind in _FAILURES]
+    services = [problem for problem in candidates if problem.kind in SERVICE_FAILURES]
     if release.cause is not None:
         services = [problem for problem in services if problem.subject == release.cause.service]
     else:
@@ -141,7 +141,7 @@ def _follows_from(view: View, problem: ProblemView, main: ProblemView) -> bool:
     """Return True if a problem of the same release needs no action besides that for `main`."""
     if problem.kind in _SYMPTOMS:
         return problem.subject == main.subject
-    if problem.kind not in _FAILURES or problem.kind == "rolled-back":
+    if problem.kind not in SERVICE_FAILURES or problem.kind == "rolled-back":
         return True
     service = view.service_named(problem.subject)
     if service is not None and (cause := failure_cause(view, service)) and cause.kind is CauseKind.DEPENDENCY:

@@ -29,6 +29,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.ingress.host_plan import resolve_all
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
+from stackd.manager.views.release_errors import release_error_problems
 from stackd.manager.views.traffic import server_error_problems, traffic_view
 from stackd.manager.views.wildcard_rules import bypassed_rules
 from stackd.security.internal_ca import is_private_name
@@ -253,9 +254,10 @@ def name_problems(
             yield ProblemView(
                 level="know", kind="name", subject=one.route.name, stack=one.route.service.stack, what=what, next=then
             )
-        served = (
+        served = [
             route for route, winner in routes if route.name in activity.routes and not _unserved_reason(view, route, winner)
-        )
+        ]
+        yield from release_error_problems(view, now or view.now, served, activity)
         yield from server_error_problems(view, now or view.now, served, activity)
     elif unserved := [route.name for route, _ in routes]:
         more = f" and {len(unserved) - 1} more" if len(unserved) > 1 else ""

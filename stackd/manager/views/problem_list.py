@@ -35,6 +35,7 @@ from stackd.manager.views.members import member_problems
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.node_problems import node_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
+from stackd.manager.views.outages import lead_with_outages
 from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.ports import port_problems
 from stackd.manager.views.problems import (
@@ -112,6 +113,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     )
     problems = [_with_source(view, problem) for problem in found]
     linked = show.part("the causes of problems", lambda: link_failures(view, problems)) or problems
+    linked = show.part("the routes that are down", lambda: lead_with_outages(view, linked)) or linked
     everything = (*linked, *(_with_source(view, fault) for fault in show.fault_problems(services)))
     # Problems are posted with log lines, and those of a rehearsal may quote data.
     return by_urgency(problem for problem in everything if not is_rehearsal_copy(view, problem.stack))

@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from stackd.api.views import ProblemView, RouteTrafficView
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.state.model import Service
@@ -74,7 +76,13 @@ def server_error_problems(
         *others, errors = _latest(samples)
         if errors > sum(others) and errors + sum(others) >= MIN_RESPONSES:
             why = f"{errors} of the last {errors + sum(others)} responses for {', '.join(list(series)[:3])} were 5xx"
-            yield _server_error_problem(view, services[name], why)
+            down = tuple(route for route in series if _fails_mostly(series[route]))
+            yield replace(_server_error_problem(view, services[name], why), down=down)
+
+
+def _fails_mostly(series: Series) -> bool:
+    *others, errors = _latest(series.samples)
+    return errors > sum(others)
 
 
 def _server_error_problem(view: View, routed: Service, why: str) -> ProblemView:
