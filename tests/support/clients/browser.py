@@ -116,6 +116,9 @@ class Browser:
             time.sleep(0.1)
         return shown
 
+    def disable_cache(self) -> None:
+        self._call("Network.setCacheDisabled", cacheDisabled=True)
+
     def prefer(self, scheme: str) -> None:
         """Emulate a `dark` or `light` colour scheme preference."""
         self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
