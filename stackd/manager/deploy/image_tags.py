@@ -276,6 +276,8 @@ class TagResolver:
 
     def kept_builds(self) -> Iterator[KeptBuildView]:
         """Yield the services whose nodes had another local build than the recorded one when they were last asked."""
+        if not self._latest_copies:
+            return
         for service, spec in self._pinned():
             image = spec.container.image
             build = LocalBuild(image=image, ids=self._latest_copies.get(image, LocalCopies()).ids)
