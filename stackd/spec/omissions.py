@@ -31,7 +31,8 @@ def without_omitted(stack: StackDocument, problems: Problems) -> StackDocument:
 def warn_of_hidden_mounts(lower: StackDocument, upper: StackDocument, problems: Problems) -> None:
     """Warn if a service that lists its omitted mounts also replaces another one, which its base file may have gained since."""
     for name, service in upper.services.items():
-        if service.extension.omit is None or name not in lower.services:
+        omit = service.extension.omit
+        if omit is None or not omit.volumes or name not in lower.services:
             continue
         own = {mount.value.target: mount for mount in service.volumes}
         for mount in lower.services[name].volumes:
