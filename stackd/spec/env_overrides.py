@@ -13,15 +13,18 @@ from stackd.spec.value import EXTENSION
 
 
 class EnvOverrides:
-    """The overriding env files of one stack. If it has any, no env file beats an earlier stack file's `environment`."""
+    """The overriding env files of one stack. If it has the key, no env file beats an earlier stack file's `environment`."""
 
     def __init__(self) -> None:
+        self._has_key = False
         self._paths: dict[str, str] = {}
         self._written: dict[str, set[str]] = defaultdict(set)
 
     def add_from(self, root: nodes.Node, variables: Mapping[str, str], problems: Problems) -> None:
         """Take the entries of a stack file whose other values aren't interpolated yet."""
-        for path, node in _children(_children(_children(root).get(EXTENSION)).get("env_overrides")).items():
+        section = _children(_children(root).get(EXTENSION)).get("env_overrides")
+        self._has_key |= section is not None
+        for path, node in _children(section).items():
             if isinstance(node, nodes.Scalar) and isinstance(node.value, str):
                 Interpolation(variables, problems).visit(node)
                 self._paths[posixpath.normpath(path)] = str(node.value)
@@ -32,7 +35,7 @@ class EnvOverrides:
 
     def protect(self, service: str, names: Iterable[str]) -> None:
         """Record the variables that a service's `environment` sets."""
-        if self._paths:
+        if self._has_key:
             self._written[service].update(names)
 
     def protected(self, service: str) -> set[str]:

@@ -55,7 +55,7 @@ def test_missing_override_of_a_missing_file_is_named():
     assert ".env.live" in raised.value.problems[0].message
 
 
-@pytest.mark.parametrize(("top", "expected"), [(OVERRIDES, "HOST=db"), ("", "HOST=localhost")])
+@pytest.mark.parametrize(("top", "expected"), [("x-stackd: {env_overrides: {}}\n", "HOST=db"), ("", "HOST=localhost")])
 def test_environment_beats_a_later_env_file_only_with_the_key(top, expected):
     stack = load("environment: {HOST: db}", "env_file: .env", top, {".env": "HOST=localhost"})
     assert task_of(stack).container.env == (expected,)
