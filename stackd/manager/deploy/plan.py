@@ -37,6 +37,7 @@ from stackd.manager.deploy.plan_changes import (
     without_file_contents,
 )
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
+from stackd.manager.deploy.plan_ports import proxy_port_warnings
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
@@ -135,6 +136,7 @@ def make_plan(
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, after, {one.stack for one in changed.values()}),
             *blocked_placement_warnings(after, changed),
+            *proxy_port_warnings(after, changed),
             *member_warnings(before, after, list(changed)),
             *planned_data_warnings(before, after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *losses,

@@ -80,7 +80,8 @@ ADVICE = (
 
 _ENTRY_PORT = _advice(
     r"(port |:)(80|443)\b.*already (in use|allocated)",
-    "stackd serves routes on this port: give {service} a route or another port, or run `stackd node update --entry off {node}`",
+    "stackd serves routes on this port: remove it from the `ports` of {service}, and use a route instead; "
+    "or run `stackd node update --entry off {node}`",
 )
 
 _FOR_NODES = (
