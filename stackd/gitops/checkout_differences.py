@@ -107,7 +107,8 @@ def _files(checkout: Path, tree: SourceTree, mounts: dict[str, Mount]) -> Iterat
             if ignored := next((one for one in files if packer.kind_of(one) is PathKind.MISSING), None):
                 yield f"{path} would lack the files that git ignores, such as {ignored}"
         elif any(not posixpath.basename(one).startswith(".") and packer.kind_of(one) is PathKind.FILE for one in files):
-            yield f"later commits to {path} would not reach its volume; mount it with :ro if no service writes to it"
+            remedy = "mount it with :ro if no service writes to it, or remove the mount if the image has these files"
+            yield f"later commits to {path} would not reach its volume; {remedy}"
 
 
 def _files_under(checkout: Path, path: str) -> Iterator[str]:

@@ -31,7 +31,9 @@ def _warning(key: IgnoredKey) -> WarningView:
     if key.effect is KeyEffect.SEED:
         return WarningView(
             message=f"{key.service}: {key.value} has changed in git, but the volume {key.name} was seeded from it only once",
-            hint="copy the changed files in with `stackd cp`, or mount the directory with :ro so that it follows git",
+            hint="if the image has these files, remove the mount, or list it as SOURCE:TARGET in `x-stackd.omit.volumes`, "
+            "after you have moved what the service wrote there; otherwise "
+            "copy the changed files in with `stackd cp`, or mount the directory with :ro so that it follows git",
         )
     message = f"{key.service} runs without {key.name}: {key.value}"
     confirm = f"add x-stackd: {{confirm: [{key.name}]}} to the service"

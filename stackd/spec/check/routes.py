@@ -19,7 +19,10 @@ def check_routes(services: Iterable[ServiceDocument], problems: PathProblems) ->
             first, owner = taken.setdefault((route.value.host, route.value.path), (route, service))
             if first is not route or owner is not service:  # with `extends`, two services share one route object
                 message = f"{route.path}: {route.value} is already routed to the service {owner.name}"
-                problems.error_at("spec.route.duplicate", message, route, "use a different host name or path")
+                hint = "use a different host name or path"
+                if first.node is route.node:
+                    hint = "one service inherits the route from the other: give that one `x-stackd: {route: !override []}`"
+                problems.error_at("spec.route.duplicate", message, route, hint)
             if rules_of(route.value).restricts_access and any(port.value.target == route.value.port for port in service.ports):
                 message = (
                     f"{route.path}: port {route.value.port} is also published, and requests to it bypass the route's rules"
