@@ -1,4 +1,4 @@
-"""Proposes which variables stay plain when a stack's `.env` is encrypted: those of ports, tags, counts and host names."""
+"""Proposes which variables stay plain when a stack's `.env` is encrypted: those of ports, tags, paths and the like."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from stackd.spec.nodes import Node
 from stackd.spec.passwords import is_password_name
 
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
-_KEYS = frozenset({"image", "ports", "expose", "replicas", "scale", "hostname", "domainname", "extra_hosts", "aliases"})
+_KEYS = frozenset(
+    {"image", "ports", "expose", "replicas", "scale", "hostname", "domainname", "extra_hosts", "aliases"}
+    | {"build", "env_file", "profiles", "resources", "restart", "user", "volumes", "working_dir"}
+)
 _ROUTE_KEYS = (("route",), ("route", "host"), ("route", "port"))
 _HOST_RULE = re.compile(r"Host(?:SNI)?\([^)]*\)")
 _HOST_OR_PORT_LABEL = re.compile(r"caddy(?:_\d+)?|traefik\..*\.server\.port")
@@ -30,7 +33,7 @@ def structural_variables(roots: Iterable[Node]) -> tuple[set[str], set[str]]:
 
 
 def _public_part(path: KeyPath, text: str) -> str:
-    """Return the part of a value that is a port, tag, count or host name."""
+    """Return the part of a value that is a port, tag, count, host name, path or build argument."""
     if "labels" not in path[2:]:
         return text if _KEYS.intersection(path[2:]) or path[3:] in _ROUTE_KEYS else ""
     label = path[-1]

@@ -13,6 +13,9 @@ from stackd.gitops.layout import derived_name, is_set_aside, is_variant
 from stackd.gitops.not_stacks import services_in
 
 _PRODUCTION = frozenset({"prod", "production"})
+_DEPLOYMENT = frozenset({"deploy", "deployment"})
+"""These words mark the file for production unless another says so itself."""
+_TOOLS = frozenset({"ci", "doc", "docs", "documentation", "e2e", "test", "tests"})
 _NOT_DEPLOYED = frozenset({"dev", "development", "local", "debug", "sample", "samples", "example", "examples"})
 
 Services = Mapping[str, bool]
@@ -40,8 +43,12 @@ def choose_production_files(texts: Mapping[str, bytes], paths: Iterable[str]) ->
         choice.left_out |= dict.fromkeys(aside, "is named like a sample or a file for development")
         base = next(filter(is_conventional, files), None)
         production = [path for path in files if base and path not in aside and _is_production_of(base, path)]
+        if base is not None and not production:
+            production = [path for path in files if path not in aside and _is_production_of(base, path, _DEPLOYMENT)]
         if base is not None and production:
             _choose(choice, base, production, files)
+        elif base is None:
+            _choose_without_base(choice, {path: services for path, services in files.items() if path not in aside})
     return choice
 
 
@@ -62,11 +69,23 @@ def _choose(choice: FileChoice, base: str, production: list[str], files: Mapping
     choice.left_out |= dict.fromkeys(unused, f"is taken to be for development, since there is {chosen}")
 
 
-def _is_production_of(base: str, path: str) -> bool:
+def _choose_without_base(choice: FileChoice, files: Mapping[str, Services]) -> None:
+    """Take a complete file for production whose only rivals are for tests or documentation."""
+    tools = [path for path in files if is_variant(path) and not _TOOLS.isdisjoint(_words(path))]
+    others = [path for path in files if path not in tools]
+    if not tools or len(others) != 1:
+        return
+    (chosen,) = others
+    if not _PRODUCTION.isdisjoint(_words(chosen)) and all(files[chosen].values()):
+        choice.lists.append((chosen,))
+        choice.left_out |= dict.fromkeys(tools, f"is named like a file for tests or documentation, and there is {chosen}")
+
+
+def _is_production_of(base: str, path: str, marks: frozenset[str] = _PRODUCTION) -> bool:
     """Return True for a name such as `compose.prod.yaml`, but not for that of another stack, such as `prod-db.compose.yaml`."""
-    if not is_variant(path) or _PRODUCTION.isdisjoint(_words(path)):
+    if not is_variant(path) or marks.isdisjoint(_words(path)):
         return False
-    return derived_name(path, "") in (derived_name(base, ""), *_PRODUCTION)
+    return derived_name(path, "") in (derived_name(base, ""), *marks)
 
 
 def _is_for_development(path: str, files: Mapping[str, Services]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -13,13 +14,16 @@ from stackd.gitops.stack_needs import StackNeeds, needs_of_stacks
 from stackd.spec.load_context import SWARM_DIALECT
 
 
-def with_builds(settings: SourceSettings, tree: SourceTree, root_name: str) -> SourceSettings:
+def with_builds(
+    settings: SourceSettings, tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]]
+) -> SourceSettings:
     """Return proposed settings with `build: true` if a stack needs that, and with `build: false` for the exceptions."""
     if not _mentions_builds(tree):
         return settings
     building = replace(settings, top=replace(settings.top, builds=True))
     files = StackReader({}, settings=settings).read(tree, root_name).files
-    stacks = [stack for stack in needs_of_stacks(files, tree, building, {}) if stack.stack.builds]
+    variables = {file.folder: variables_in(file.folder) for file in files}
+    stacks = [stack for stack in needs_of_stacks(files, tree, building, variables) if stack.stack.builds]
     exceptions = [stack.spec.name for stack in stacks if stack.build_errors or _has_pipeline(stack)]
     if len(exceptions) == len(stacks):
         return settings

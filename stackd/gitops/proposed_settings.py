@@ -80,7 +80,7 @@ def propose_settings(
             files[index] = replace(file, overrides=(), is_declared=True)
     settings = _settings_for(tree, files, _names(tree, files, inputs, variables_in), dialects)
     left_out = {path: why for path, why in left_out.items() if path not in used and path not in doubtful}
-    settings = with_builds(_excluding_others(settings, tree, root_name, files, skipped), tree, root_name)
+    settings = with_builds(_excluding_others(settings, tree, root_name, files, skipped), tree, root_name, variables_in)
     return Proposal(settings, dialects, dict(sorted(doubtful.items())), left_out)
 
 

@@ -74,6 +74,8 @@ class StackNeeds:
     errors: tuple[Problem, ...] = ()
     images: tuple[BuiltImage, ...] = ()
     build_errors: tuple[Problem, ...] = ()
+    build_variables: tuple[str, ...] = ()
+    """The build arguments that take the value of the variable with their name."""
     has_loaded: bool = False
     differences: tuple[str, ...] = ()
     """The ways in which the deployment would differ from the checkout (`checkout_differences`)."""
@@ -168,6 +170,7 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         text = files.text(posixpath.basename(file.path))
         packer = files.packer
         context = LoadContext(file.path, file.name, files, looked_up, pack=packer.pack, kind_of=packer.kind_of)
+        context = replace(context, profiles=set(ignored_variables.get("COMPOSE_PROFILES", "").split(",")))
         loaded = load_document(text, with_source_rules(context, settings, file, text), override_texts(file, files.text))
     except StackdError as error:
         own = (
@@ -211,6 +214,7 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         volumes=_seeded_volumes(file, spec),
         images=_built_images(spec, loaded.document),
         build_errors=build_errors,
+        build_variables=tuple(_arguments_without_values(loaded.document)),
         errors=(
             *(error for error in errors if error not in unset and error not in missing),
             *stack.unsupported_keys(),

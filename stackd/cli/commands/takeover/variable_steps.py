@@ -13,6 +13,7 @@ from stackd.gitops.stack_needs import StackNeeds
 from stackd.security.sops.file import is_variable_file
 from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.passwords import is_password_name, passwords_in
 
 _TITLE = "Commit an encrypted copy of each env file. The plain file stays ignored by git, so Compose keeps working."
 
@@ -54,10 +55,15 @@ def variable_step(folder: Path, stacks: Sequence[StackNeeds]) -> tuple[str, list
     for path in env_files_to_commit(stacks):
         users = [stack for stack in stacks if _variables_file(stack) == path]
         plain, others = structural_variables(root for stack in users for root in stack.stack.sources.roots())
-        present = dotenv_variables(folder, posixpath.dirname(path)).keys()
+        values = dotenv_variables(folder, posixpath.dirname(path))
+        present = values.keys()
         needed = {name for stack in users for name in stack.variables}
-        if "COMPOSE_PROFILES" in needed:
-            others.add("COMPOSE_PROFILES")
+        plain |= needed & {"COMPOSE_PROFILES"}
+        arguments = {name for stack in users for name in stack.build_variables} & needed
+        plain.update(name for name in arguments if not is_password_name(name))
+        secret = {name for name in plain if passwords_in(name, values.get(name, ""))}
+        plain -= secret
+        others = (others | arguments | secret) - plain
         if missing := needed - present:
             notes.append(f"First set {', '.join(sorted(missing))} in {path}.")
         if undecided := others & (needed | present):
