@@ -8,11 +8,11 @@ import hashlib
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from pathlib import Path
 
-from stackd.base.errors import StackdError
-from stackd.cli.local_repository import repository_root
+from stackd.base.errors import NotFound, StackdError
+from stackd.cli.local_repository import git_lines, repository_root
 from stackd.content.archive import pack
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import StackFile
@@ -59,6 +59,25 @@ def ignored_variables(checkout: Path, tree: GitTree, files: Iterable[StackFile])
     """Return the variables of the `.env` files that git ignores beside the stack `files`, by directory."""
     ignored = ignored_files(checkout, tree, {os.path.join(file.folder, dotenv.VARIABLES_FILE) for file in files})
     return {folder: dotenv_variables(checkout, folder) for folder in map(os.path.dirname, ignored)}
+
+
+def path_in_repository(folder: Path, file: str, paths: Container[str]) -> str:
+    """Return the path of a file that `-f` names, from the working directory or else from `folder`. Raises NotFound."""
+    for start in (Path(), folder):
+        file_path = start / file
+        path = os.path.relpath(file_path.parent.resolve() / file_path.name, folder.resolve())
+        if path in paths:
+            return path
+    hint = "name a YAML file in the repository that git doesn't ignore"
+    raise NotFound("cli.files.none", f"cannot use {file}: {folder} has no such Compose file", hint=hint)
+
+
+def untracked_paths(folder: Path) -> list[str]:
+    """Return the files below `folder` that git doesn't track. An ignored folder stands for its files, except for databases."""
+    others = ("-c", "core.quotePath=off", "ls-files", "--others")
+    paths = git_lines(folder, *others, "--directory")
+    paths += git_lines(folder, *others, "--exclude=node_modules", "--exclude=.*/", "--exclude=venv", "*.db", "*.sqlite*")
+    return sorted({path.rstrip("/") for path in paths})
 
 
 def _committable_paths(top: Path) -> list[str] | None:

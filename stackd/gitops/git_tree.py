@@ -4,6 +4,7 @@ followed.
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 from bisect import bisect_left
 from collections import deque
@@ -100,6 +101,12 @@ class GitTree:
         packer = FolderPacker(self, base, self._packing) if self._packing is not None else None
         return GitTreeFiles(self.entries, self._blobs, base, packer)
 
+    def with_files(self, files: Mapping[str, bytes], packing: MountPacker | None = None) -> GitTree:
+        """Return the tree of a commit that also writes these files, whose paths start at the deployed directory."""
+        added = {self.from_top(path): TreeEntry("100644", blob_id(data), len(data)) for path, data in files.items()}
+        blobs = _AddedBlobs(self._blobs, {blob_id(data): data for data in files.values()})
+        return type(self)({**self.entries, **added}, blobs, self._root, packing or self._packing)
+
     def edits_since(self, earlier: SourceTree) -> set[str] | None:
         if not isinstance(earlier, GitTree) or earlier._root != self._root or earlier._sorted != self._sorted:
             return None
@@ -141,6 +148,27 @@ class GitTree:
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
         return self._blobs.read_all([entry.object_id for entry in entries])
+
+
+def blob_id(data: bytes) -> str:
+    """Return the ID that git gives a file's content."""
+    return hashlib.sha1(b"blob %d\0" % len(data) + data, usedforsecurity=False).hexdigest()
+
+
+class _AddedBlobs:
+    """Reads blobs that git doesn't have yet from memory, and the others from `stored`."""
+
+    def __init__(self, stored: Blobs, added: Mapping[str, bytes]) -> None:
+        self._stored = stored
+        self._added = added
+
+    def read(self, object_id: str) -> bytes:
+        if object_id in self._added:
+            return self._added[object_id]
+        return self._stored.read(object_id)
+
+    def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
+        return map(self.read, object_ids)
 
 
 class FolderPacker:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import posixpath
 import stat
@@ -11,7 +10,7 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.gitops.git import LINK, TreeEntry
-from stackd.gitops.git_tree import GitTree
+from stackd.gitops.git_tree import GitTree, blob_id
 from stackd.gitops.mount_packing import MountPacker, MountStore
 
 _GIT = ".git"
@@ -29,7 +28,7 @@ class _Worktree(GitTree):
     def content_id(self, entry: TreeEntry) -> str:
         """Return the ID that git would give a file's content."""
         (data,) = self.contents((entry,))
-        return hashlib.sha1(b"blob %d\0" % len(data) + data, usedforsecurity=False).hexdigest()
+        return blob_id(data)
 
 
 def _walk(top: Path) -> Iterator[str]:

@@ -1,0 +1,33 @@
+"""Words the findings for a user who edits the files by hand, as after `stackd import repo`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from stackd.launch.analysis import analyze
+from stackd.launch.application import Application
+from stackd.launch.files import docker_ignore_lines, inline
+from stackd.launch.findings import Edit, Kind, Tag
+
+
+def advice_for(application: Application, encrypted: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the key of each finding, and its text with the remedy. `encrypted` are the env files that will be committed."""
+    for finding in analyze(application, {}):
+        if finding.edits:
+            yield finding.key, f"{finding.text}. {' '.join(map(_instruction, finding.edits))}"
+        elif finding.kind in (Kind.OBSTACLE, Kind.NOTE):
+            yield finding.key, finding.text
+        elif finding.advice:
+            yield finding.key, finding.advice
+    for path, lines in docker_ignore_lines(application, encrypted).items():
+        yield f"ignore:{path}", f"a changed setting or password causes a build. Add these lines to {path}: {' '.join(lines)}"
+
+
+def _instruction(edit: Edit) -> str:
+    if edit.value is Tag.RESET:
+        return f"Remove {'.'.join(edit.path)}."
+    _, owner, first, *rest = edit.path
+    value = edit.value
+    for key in reversed(rest):
+        value = {key: value}
+    return f"Give {owner} `{first}: {inline(value)}`."

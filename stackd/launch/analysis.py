@@ -1,0 +1,34 @@
+"""Lists an application's findings. An answer can raise further findings, so the list is made again after each."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from stackd.launch import lifecycle, mounts, proxies, routes, sharing, variables
+from stackd.launch.application import Application, Service
+from stackd.launch.findings import Finding, Findings
+
+
+def analyze(application: Application, answers: Mapping[str, str]) -> list[Finding]:
+    """Return the findings under these `answers`, by key. Raises StackdError `launch.answer.bad`."""
+    draft = replace(application, services={name: _copy(service) for name, service in application.services.items()})
+    findings = Findings(answers)
+    lifecycle.leave_out_watchers(draft, findings)
+    lifecycle.choose_stages(draft, findings)
+    proxies.settle_proxies(draft, findings)
+    routes.choose_routes(draft, findings)
+    routes.close_ports(draft, findings)
+    routes.link_tiers(draft, findings)
+    variables.supply_images(draft, findings)
+    mounts.settle_mounts(draft, findings)
+    for service in routes.serving_services(draft):
+        routes.choose_ready_path(draft, service, findings)
+        sharing.settle_overlap(draft, service, findings)
+    lifecycle.choose_restarts(draft, findings)
+    variables.review_values(draft, findings)
+    return findings.items
+
+
+def _copy(service: Service) -> Service:
+    return Service(service.document, service.build and replace(service.build), list(service.mounts))

@@ -1,0 +1,154 @@
+"""An application as production will see it: its merged Compose files, and the Dockerfile of each service."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from stackd.gitops.discovery import StackFile
+from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
+from stackd.gitops.load_options import override_texts
+from stackd.launch.dockerfile import Stage, read_stages, stage_named
+from stackd.launch.repository import Repository, joined, relative
+from stackd.spec.document import BuildDocument, MountDocument, ServiceDocument
+from stackd.spec.host_paths import is_relative
+from stackd.spec.load import LoadedDocument, load_document
+from stackd.spec.load_context import COMPOSE_DIALECT, FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.profiles import ALL
+from stackd.spec.resolve.built_images import builds_in
+from stackd.spec.stack import MountType
+from stackd.spec.tiers import is_known_store, is_known_worker
+from stackd.spec.yaml_writer import yaml_text
+
+_PROXIES = frozenset({"caddy", "envoy", "haproxy", "httpd", "nginx", "openresty", "traefik"})
+
+
+@dataclass(slots=True)
+class Build:
+    """A service's build. `image` is the stage that it runs."""
+
+    context: str
+    dockerfile: str
+    stages: list[Stage]
+    image: Stage
+
+    def ignore_file(self, repository: Repository) -> str:
+        """Return the path of the `.dockerignore` that applies, or that would."""
+        own = self.dockerfile + IGNORE_FILE
+        return own if repository.has_file(own) else joined(self.context, IGNORE_FILE)
+
+    def ignores(self, repository: Repository, path: str) -> bool:
+        return is_ignored(relative(path, self.context), ignore_patterns(repository.tree, [self.ignore_file(repository)]))
+
+
+@dataclass(slots=True)
+class Service:
+    """A service under analysis. Each rule records its decisions here for the later ones."""
+
+    document: ServiceDocument
+    build: Build | None
+    mounts: list[MountDocument]
+    routed_ports: set[int] = field(default_factory=set)
+    databases: list[str] = field(default_factory=list)
+    """The folders in the container that are known to hold SQLite files."""
+
+    @property
+    def name(self) -> str:
+        return self.document.name
+
+    @property
+    def image(self) -> Stage:
+        return self.build.image if self.build else Stage(base=self.document.image)
+
+    @property
+    def command(self) -> str:
+        """Return the entrypoint and the command as one text."""
+        entrypoint = " ".join(self.document.entrypoint) or self.image.entrypoint
+        return f"{entrypoint} {' '.join(self.document.command) or self.image.command}".strip()
+
+    @property
+    def published_ports(self) -> list[int]:
+        """Return the TCP ports of the container that are published."""
+        return list(dict.fromkeys(port.value.target for port in self.document.ports if port.value.protocol in ("", "tcp")))
+
+    @property
+    def known_ports(self) -> list[int]:
+        exposed = [int(port) for port in self.document.expose if port.isdecimal()]
+        return self.published_ports or exposed or self.image.ports
+
+    @property
+    def is_store(self) -> bool:
+        return is_known_store(self.document) or is_known_store(ServiceDocument(name="", path="", image=self.image.base))
+
+    @property
+    def is_worker(self) -> bool:
+        return is_known_worker(self.document)
+
+    @property
+    def is_proxy(self) -> bool:
+        return not _PROXIES.isdisjoint(words(self.image.base.partition(":")[0]))
+
+
+@dataclass(slots=True)
+class Application:
+    """One stack of a repository. With `is_deployed`, its volumes already hold production's data."""
+
+    repository: Repository
+    file: StackFile
+    loaded: LoadedDocument
+    services: dict[str, Service]
+    is_deployed: bool = False
+    own_files: tuple[str, ...] = ()
+    """The paths at which `repository` has production's variables, before they are encrypted."""
+    examples: Mapping[str, str] = field(default_factory=dict)
+    """The committed texts whose passwords production must not use, by path."""
+
+    def source_of(self, mount: MountDocument) -> str | None:
+        """Return the path in the repository that a mount shows, or None for any other mount."""
+        if mount.type != MountType.BIND or not is_relative(mount.source):
+            return None
+        return joined(self.file.folder, mount.source)
+
+    def as_written(self, path: str) -> str:
+        """Return a path of the repository as the source of a mount."""
+        written = relative(path, self.file.folder)
+        return written if written == "." or written.startswith("..") else f"./{written}"
+
+
+def load_application(
+    repository: Repository, file: StackFile, environment: str = "", overrides: Mapping[str, str] | None = None
+) -> Application:
+    """Load a stack as far as possible, with these `env_overrides`. Raises StackdError for a missing file or invalid YAML.
+
+    Without `overrides`, production's variables aren't known yet, so the services of all profiles are loaded.
+    """
+    files = repository.tree.files(file.folder)
+    selected = NamedEnvironment(environment)
+    context = LoadContext(file.path, file.name, files, {}, dialect=COMPOSE_DIALECT, named_environment=selected)
+    if overrides is None:
+        context = replace(context, profiles={ALL})
+    extension = FileText(yaml_text({"x-stackd": {"env_overrides": overrides or {}}}).encode(), file.path)
+    loaded = load_document(files.text(posixpath.basename(file.path)), context, (*override_texts(file, files.text), extension))
+    documents = loaded.document.services
+    builds = {name: _read_build(repository, file.folder, build) for name, build in builds_in(loaded.document).items()}
+    by_image = {documents[name].image: build for name, build in builds.items() if documents[name].image}
+    services = {
+        name: Service(document, builds.get(name) or by_image.get(document.image), [mount.value for mount in document.volumes])
+        for name, document in documents.items()
+    }
+    return Application(repository, file, loaded, services)
+
+
+def words(text: str) -> set[str]:
+    """Split a name or a command into its words, in lower case."""
+    return set(re.findall("[a-z0-9]+", text.lower()))
+
+
+def _read_build(repository: Repository, folder: str, build: BuildDocument) -> Build:
+    context = joined(folder, build.context)
+    dockerfile = joined(context, build.dockerfile or "Dockerfile")
+    stages = read_stages(repository.text(dockerfile)) or [Stage()]
+    return Build(context, dockerfile, stages, stage_named(stages, build.target) or stages[-1])

@@ -1,0 +1,160 @@
+"""Finds the env files that an application reads, and names production's own version of each."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+
+from stackd.gitops.plain_variables import structural_variables
+from stackd.launch.application import Application, Service
+from stackd.launch.repository import Repository, contains, joined, relative
+from stackd.spec import dotenv
+from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted import is_encrypted
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.load_context import FileText
+from stackd.spec.nodes import plain
+from stackd.spec.passwords import is_password_name, passwords_in
+from stackd.spec.problems import Problems
+
+PRODUCTION = "production"
+PROFILES = "COMPOSE_PROFILES"
+UNSET = ("spec.variable.unset", "spec.variable.required")
+
+_REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
+
+
+def own_version(path: str, environment: str) -> str:
+    """Return the name of an environment's version of an env file, such as `.env.production` for `.env`."""
+    if path == f"{VARIABLES_FILE}.{PRODUCTION}":
+        path = VARIABLES_FILE
+    if posixpath.basename(path).startswith(VARIABLES_FILE):
+        return f"{path}.{environment}"
+    return f"{path.removesuffix(VARIABLES_FILE)}.{environment}{VARIABLES_FILE}"
+
+
+def env_files_of(application: Application) -> list[str]:
+    """Return the env files for which production needs its own values, as the Compose file would name them."""
+    repository = application.repository
+    folder = application.file.folder
+    paths = []
+    if referenced_names(application) or (_profiles(application) and _is_known(repository, joined(folder, VARIABLES_FILE))):
+        paths.append(VARIABLES_FILE)
+    for service in application.services.values():
+        entries = service.document.env_file
+        paths += (joined(entry.path) for entry in entries if entry.required)
+        optional = (*(joined(entry.path) for entry in entries), *read_from_image(application, service))
+        paths += (path for path in optional if _is_known(repository, joined(folder, path)))
+    return [path for path in dict.fromkeys(paths) if not _is_settled(repository, joined(folder, path), path)]
+
+
+def read_from_image(application: Application, service: Service) -> Iterator[str]:
+    """Yield the env files that a checkout could give a service through its image or its source mount."""
+    build = service.build
+    if build is None or service.is_store:
+        return
+    path = joined(build.context, VARIABLES_FILE)
+    is_copied = any(source == "." or fnmatchcase(VARIABLES_FILE, source) for source in service.image.inputs)
+    sources = (application.source_of(mount.value) for mount in service.document.volumes)
+    is_mounted = any(source is not None and contains(source, path) for source in sources)
+    if is_mounted or (is_copied and not build.ignores(application.repository, path)):
+        yield relative(path, application.file.folder)
+    for copy in service.image.copies:
+        if not copy.stage and re.search(r"\w\.env$", copy.source):
+            yield relative(joined(build.context, copy.source), application.file.folder)
+
+
+def examples_of(repository: Repository, path: str) -> list[str]:
+    """Return the committed files that show what belongs in an env file."""
+    folder, name = posixpath.split(path)
+    names = []
+    for word in ("example", "sample", "template", "dist"):
+        names += [f"{stem}{separator}{word}" for stem in (name, name.lstrip(".")) for separator in ".-_"]
+        names += [f"{word}{name}", f".{word}{name}"]
+    if name == VARIABLES_FILE:
+        names += [other for other in repository.tree.names_in(folder) if re.match(r"\.?env[.-](example|sample)[.-]", other)]
+    return [joined(folder, other) for other in (name, *names) if repository.has_file(joined(folder, other))]
+
+
+def referenced_names(application: Application) -> set[str]:
+    """Return the variables that the Compose files take from `.env`."""
+    names = set()
+    for root in application.loaded.sources.roots():
+        names.update(_REFERENCE.findall(repr(plain(root, as_written=True))))
+    for service in application.services.values():
+        passed = service.document.environment | service.document.build.args
+        names.update(name for name, value in passed.items() if value is None)
+    return names - {"", "PWD", "COMPOSE_PROJECT_NAME", "STACKD_ENVIRONMENT"}
+
+
+def unset_names(application: Application) -> set[str]:
+    """Return the variables that the Compose files need, and that no env file sets."""
+    problems = application.loaded.problems
+    return {problem.subject for problem in (*problems.errors(), *problems.warnings()) if problem.code in UNSET}
+
+
+def readable_names(application: Application) -> set[str]:
+    """Return the variables that can't be encrypted, because they set ports, paths, profiles or build arguments."""
+    names = {PROFILES}.union(*structural_variables(application.loaded.sources.roots()))
+    for service in application.services.values():
+        names.update(name for name, value in service.document.build.args.items() if value is None)
+    return names
+
+
+def first_draft(application: Application, path: str, local: str) -> str:
+    """Return the text from which the user writes production's version of an env file. `local` is the laptop's."""
+    repository = application.repository
+    examples = examples_of(repository, joined(application.file.folder, path))
+    text = local or "".join(map(repository.text, examples[:1]))
+    lines = [f"# Production's values for {path}. They are committed encrypted.", *text.splitlines()]
+    if path == VARIABLES_FILE:
+        missing = referenced_names(application) - values_in(text.encode()).keys()
+        needed = unset_names(application) | set(filter(is_password_name, missing))
+        lines += [f"{name}=" for name in sorted(missing & needed)]
+        lines += [f"# {name}=" for name in sorted(missing - needed)]
+    return "\n".join(lines) + "\n"
+
+
+def with_profiles(text: str, profiles: Sequence[str], *, replaces: bool) -> str:
+    """Set the active profiles in the text of an env file. Its own choice stays, unless `replaces`."""
+    if PROFILES in values_in(text.encode()) and not replaces:
+        return text
+    others = re.sub(rf"(?m)^\s*(export\s+)?{PROFILES}\s*=.*", "", text)
+    return f"{others}\n{PROFILES}={','.join(profiles)}\n"
+
+
+def with_any_variable(text: str) -> str:
+    """Give an empty env file one harmless line, because SOPS has no format for a file without values."""
+    if values_in(text.encode()):
+        return text
+    return f"{PROFILES}=\n"
+
+
+def values_in(data: bytes) -> dict[str, str]:
+    """Return the variables of a plain env file, as far as it can be read."""
+    return dotenv.parse(FileText(data, VARIABLES_FILE), {}, Problems(), as_compose=True)
+
+
+def _profiles(application: Application) -> list[str]:
+    return sorted({profile for service in application.services.values() for profile in service.document.profiles})
+
+
+def production_profiles(application: Application) -> list[str]:
+    """Return the profiles that are named after production."""
+    return [profile for profile in _profiles(application) if profile in ("prod", PRODUCTION)]
+
+
+def _is_known(repository: Repository, path: str) -> bool:
+    return path in repository.untracked or bool(examples_of(repository, path))
+
+
+def _is_settled(repository: Repository, path: str, written: str) -> bool:
+    """Return True for a file that is already committed encrypted, or is committed and has nothing to hide."""
+    data = repository.read(path)
+    if repository.has_file(path + ENCRYPTED_SUFFIX) or (data and is_encrypted(data)):
+        return True
+    if data is None or written == VARIABLES_FILE:
+        return False
+    return not any(passwords_in(name, value) for name, value in values_in(data).items())

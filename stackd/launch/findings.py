@@ -1,0 +1,106 @@
+"""A finding is one thing to decide or to know about an application, with the keys that its answer needs."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from stackd.base.errors import StackdError
+
+YES = "yes"
+NO = "no"
+NONE = "none"
+IGNORE = "ignore"
+
+
+class Kind(enum.StrEnum):
+    QUESTION = enum.auto()
+    """Only the user knows the answer."""
+    PROPOSAL = enum.auto()
+    OBSTACLE = enum.auto()
+    """No key can settle it. The user changes the repository, or answers `ignore`."""
+    NOTE = enum.auto()
+
+
+class Tag(enum.Enum):
+    RESET = "!reset null"
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """A value for a key of the overlay. The lists of several edits are joined."""
+
+    path: tuple[str, ...]
+    value: object
+    comment: str
+
+
+def service_edit(service: str, key: str, value: object, comment: str) -> Edit:
+    """Return an edit of a service's key, such as `x-stackd.route`."""
+    return Edit(("services", service, *key.split(".")), value, comment)
+
+
+@dataclass(slots=True)
+class Finding:
+    """`key` names it in `--answer`. Its `answer` is None until an open question or an obstacle has one."""
+
+    kind: Kind
+    key: str
+    text: str
+    proposal: str = ""
+    answer: str | None = None
+    is_required: bool = False
+    edits: list[Edit] = field(default_factory=list)
+    advice: str = ""
+    """The text for a user who isn't asked this question."""
+
+    @property
+    def blocks(self) -> bool:
+        return self.is_required and self.answer is None
+
+    def as_record(self) -> dict[str, object]:
+        """Return the finding for JSON output."""
+        return {"key": self.key, "kind": self.kind.value, "text": self.text, "proposal": self.proposal, "answer": self.answer}
+
+
+class Findings:
+    """Collects the findings of one analysis, and gives each the user's answer, or else the proposed one."""
+
+    def __init__(self, answers: Mapping[str, str]) -> None:
+        self.items: list[Finding] = []
+        self._answers = answers
+
+    def ask(self, key: str, text: str, proposal: str = "", *, is_required: bool = True) -> Finding:
+        """Add a question, whose proposal counts only once a person has confirmed it."""
+        return self._add(Finding(Kind.QUESTION, key, text, proposal, self._answers.get(key), is_required))
+
+    def propose_value(self, key: str, text: str, proposal: str) -> Finding:
+        return self._add(Finding(Kind.PROPOSAL, key, text, proposal, self._answers.get(key, proposal)))
+
+    def propose(self, key: str, text: str, *edits: Edit, default: bool = True) -> bool:
+        """Add a choice between yes and no. Return True, and keep the `edits`, if the answer is yes."""
+        finding = self.propose_value(key, text, YES if default else NO)
+        if finding.answer not in (YES, NO):
+            raise bad_answer(finding, "answer yes or no")
+        if finding.answer == YES:
+            finding.edits += edits
+        return finding.answer == YES
+
+    def obstruct(self, key: str, text: str) -> None:
+        finding = self._add(Finding(Kind.OBSTACLE, key, text, answer=self._answers.get(key), is_required=True))
+        if finding.answer not in (None, IGNORE):
+            raise bad_answer(finding, f"the only answer is {IGNORE}")
+
+    def note(self, key: str, text: str) -> None:
+        self._add(Finding(Kind.NOTE, key, text))
+
+    def _add(self, finding: Finding) -> Finding:
+        self.items.append(finding)
+        return finding
+
+
+def bad_answer(finding: Finding, hint: str) -> StackdError:
+    """Return the error for a finding's invalid answer."""
+    message = f'invalid answer "{finding.answer}" for {finding.key}'
+    return StackdError("launch.answer.bad", message, hint=hint, subject=finding.key)

@@ -1,0 +1,323 @@
+"""Proposes to remove the mounts that hide what a build makes, and keeps what the program writes there on volumes."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from fnmatch import fnmatchcase
+
+from msgspec.structs import replace
+
+from stackd.launch import written_files
+from stackd.launch.application import Application, Service
+from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
+from stackd.launch.repository import contains, joined, relative
+from stackd.launch.written_files import SQLITE_FILE
+from stackd.spec.document import MountDocument
+from stackd.spec.omissions import mount_label
+from stackd.spec.stack import MountType
+
+_DEPENDENCIES = frozenset({".venv", "bundle", "node_modules", "site-packages", "vendor", "venv"})
+_ASSETS = frozenset({".next", ".nuxt", "assets", "build", "dist", "html", "packs", "public", "static", "staticfiles"})
+_INSTALLS = re.compile(r"\b(npm (ci|i|install)|yarn|pnpm|bun install|composer|bundle|pip3? install|poetry|uv sync)\b")
+_BUILDS_ASSETS = re.compile(r"\b((npm|yarn|pnpm|bun|vite|next)( run)? (build|prod\w*)|collectstatic|assets:precompile)\b")
+_SQLITE_FOLDER = "sqlite-data"
+
+
+def settle_mounts(application: Application, findings: Findings) -> None:
+    """Review each mount of each service. The volumes that hide a build come first, since several services may share one."""
+    hiding = [
+        (service, mount)
+        for service in application.services.values()
+        for mount in service.mounts
+        if mount.type == MountType.VOLUME and _hides_build(application, service, mount)
+    ]
+    for service, mount in hiding:
+        _settle_volume(application, service, mount, hiding, findings)
+    for service in application.services.values():
+        for mount in list(service.mounts):
+            if (source := application.source_of(mount)) is not None:
+                _settle_bind(application, service, mount, source, findings)
+        _check_unmounted_databases(application, service, findings)
+
+
+def _hides_build(application: Application, service: Service, mount: MountDocument) -> bool:
+    """Return True if a volume, which Docker fills only once, lies over files that each build makes anew."""
+    if service.build is None or service.is_store:
+        return False
+    target = joined(mount.target)
+    name = posixpath.basename(target)
+    steps = "\n".join(service.image.steps)
+    if name in _DEPENDENCIES:
+        return bool(_INSTALLS.search(steps))
+    start = _start_script(application, service)
+    if name in _ASSETS and _BUILDS_ASSETS.search(start):
+        return False
+    if re.search(rf"\b(cp|rsync) .*{re.escape(name)}", start):
+        return False
+    if name in _ASSETS and _BUILDS_ASSETS.search(steps):
+        return True
+    if name in written_files.DATA_FOLDERS or not (name in _ASSETS or contains(target, service.image.workdir)):
+        return False  # an image may also bring a data folder's first content
+    return _image_has(application, service, service.build.context, target)
+
+
+def _start_script(application: Application, service: Service) -> str:
+    """Return a service's command, with the committed scripts that it may run."""
+    assert service.build is not None
+    names = {posixpath.basename(word) for word in service.command.split()}
+    paths = [path for path in application.repository.files_in(service.build.context) if posixpath.basename(path) in names]
+    return "\n".join((service.command, *map(application.repository.text, paths)))
+
+
+def _settle_volume(
+    application: Application,
+    service: Service,
+    mount: MountDocument,
+    hiding: list[tuple[Service, MountDocument]],
+    findings: Findings,
+) -> None:
+    readers = [
+        other.name
+        for other in application.services.values()
+        for theirs in other.mounts
+        if mount.source and theirs.source == mount.source and (other, theirs) not in hiding
+    ]
+    if not readers:
+        _remove(application, service, mount, findings)
+        return
+    text = (
+        f"The volume {mount.source} is filled only once, so it would hide what later builds of {service.name} put in "
+        f"{mount.target}. It can't just be removed, because {', '.join(readers)} gets those files from it. Build them in "
+        f"the Dockerfile of {', '.join(readers)} too and remove it, or let {service.name} refill it at each start."
+    )
+    findings.obstruct(f"{service.name}.stale:{mount.target}", text)
+
+
+def _settle_bind(application: Application, service: Service, mount: MountDocument, source: str, findings: Findings) -> None:
+    repository = application.repository
+    name = service.name
+    target = joined(mount.target)
+    if SQLITE_FILE.fullmatch(source) and not mount.read_only:
+        text = f"{name} mounts the single file {source}, which can't be written from git. Put it in a folder, and mount that."
+        findings.obstruct(f"{name}.sqlite:{target}", text)
+        return
+    if not repository.has_content(source):
+        if _hides_build(application, service, mount) and posixpath.basename(target) in _DEPENDENCIES:
+            _remove(application, service, mount, findings)
+        elif any(contains(source, path) for path in repository.untracked) and not application.is_deployed:
+            findings.note(f"{name}.empty:{target}", f"git doesn't have {source}, so the server won't have your files in it")
+        return
+    has_code = written_files.has_code(application, source)
+    if posixpath.basename(source) in written_files.DATA_FOLDERS and not has_code:
+        return
+    if _image_has(application, service, source, target):
+        _remove(application, service, mount, findings)
+    elif mount.read_only:
+        return
+    elif service.build and contains(source, service.build.context) and not (service.is_store or service.is_proxy):
+        text = (
+            f"{name} gets its code only from the mount {mount_label(mount)}, which would stay at the first commit. "
+            f"Add `COPY . {target}` to {service.build.dockerfile}."
+        )
+        findings.obstruct(f"{name}.code:{target}", text)
+    else:
+        _follow_git(application, service, mount, source, findings)
+
+
+def _image_has(application: Application, service: Service, source: str, target: str) -> bool:
+    """Return True if a service's image has the repository's folder `source`, or what is built from it, at `target`."""
+    build = service.build
+    if build is None:
+        return False
+    for copy in build.image.copies:
+        if copy.stage:
+            is_dependency = posixpath.basename(copy.source) in _DEPENDENCIES
+            if contains(source, build.context) and contains(target, copy.destination) and not is_dependency:
+                return True
+            continue
+        copied = joined(build.context, copy.source)
+        if contains(copied, source) and joined(copy.destination, relative(source, copied)) == target:
+            return source == build.context or not build.ignores(application.repository, source)
+        if contains(source, copied) and contains(target, copy.destination):
+            paths = filter(written_files.is_code, application.repository.files_in(source))
+            if any(contains(copied, path) or fnmatchcase(path, copied) for path in paths):
+                return True
+    return False
+
+
+def _remove(application: Application, service: Service, mount: MountDocument, findings: Findings) -> None:
+    name = service.name
+    label = mount_label(mount)
+    key = f"{name}.unmount:{joined(mount.target)}"
+    if application.is_deployed:
+        remedy = f'copy what {name} wrote there to another volume, and add `x-stackd: {{omit: {{volumes: ["{label}"]}}}}`'
+        findings.note(key, f"the mount {label} hides each new build of {name}, but stays because it may hold data; {remedy}")
+        return
+    edit = service_edit(name, "x-stackd.omit.volumes", [label], "it would hide each new build")
+    if not findings.propose(key, f"run {name} without the mount {label}, which would hide each new build", edit):
+        return
+    service.mounts.remove(mount)
+    for other in application.services.values():
+        if name in (entry.partition(":")[0] for entry in other.document.volumes_from):
+            text = f"{other.name} gets {label} through volumes_from, and would lose it. Give it its own mounts instead."
+            findings.obstruct(f"{other.name}.inherits:{joined(mount.target)}", text)
+    is_only_built = posixpath.basename(joined(mount.target)) in _DEPENDENCIES and not mount.source
+    if mount.read_only or is_only_built:
+        return
+    question, paths = _ask_what_is_written(application, service, mount, findings)
+    for path in paths:
+        question.edits += _keep(application, service, mount, path, findings)
+
+
+def _follow_git(application: Application, service: Service, mount: MountDocument, source: str, findings: Findings) -> None:
+    """Propose `:ro` for a folder of committed files, which would otherwise become a volume that no commit reaches."""
+    name = service.name
+    target = joined(mount.target)
+    frozen = f"later commits to {source or 'the code'} won't reach {name}, since the writable mount becomes a volume"
+    if application.is_deployed:
+        findings.note(f"{name}.frozen:{target}", f"{frozen}; add :ro if nothing writes there")
+        return
+    is_configuration = (service.is_store or service.is_proxy) and not re.search("data|/var/lib", target)
+    if not is_configuration and _ask_what_is_written(application, service, mount, findings)[1]:
+        remedy = "Copy the committed files into an image with a Dockerfile, and mount only the folders that it writes."
+        findings.obstruct(f"{name}.frozen:{target}", f"The {frozen}. {remedy}")
+        return
+    edit = service_edit(name, "volumes", [f"{mount_label(mount)}:ro"], "read-only, so that it follows git")
+    if findings.propose(
+        f"{name}.read-only:{target}", f"mount {mount.source} read-only in {name}, so that it follows git", edit
+    ):
+        service.mounts[service.mounts.index(mount)] = replace(mount, read_only=True)
+
+
+def _ask_what_is_written(
+    application: Application, service: Service, mount: MountDocument, findings: Findings
+) -> tuple[Finding, list[str]]:
+    target = joined(mount.target)
+    source = _folder_behind(application, service, mount)
+    likely = [] if source is None else written_files.likely_written(application, service, source, target)
+    text = f"{service.name} mounts {mount_label(mount)}. What does it write there that must be kept? Paths, or {NONE}"
+    question = findings.ask(f"{service.name}.keep:{target}", text, ",".join(likely) or NONE)
+    question.advice = f"before you change {mount_label(mount)}, give each folder that {service.name} writes there a volume"
+    if likely:
+        question.advice += f", such as for {', '.join(likely)}"
+    if question.answer is None or question.answer == NONE:
+        return question, []
+    paths = sorted({joined(target, path.strip()) for path in question.answer.split(",")})
+    if any(path == target or not contains(target, path) or ":" in path or " /" in path for path in paths):
+        raise bad_answer(question, f"give paths below {target}, separated by commas, or {NONE}")
+    return question, paths
+
+
+def _folder_behind(application: Application, service: Service, mount: MountDocument) -> str | None:
+    """Return the folder of the repository whose files a mount has, directly or from the image."""
+    source = application.source_of(mount)
+    if source is not None or service.build is None:
+        return source
+    target = joined(mount.target)
+    if contains(service.image.workdir, target) and service.image.workdir != "/":
+        return joined(service.build.context, relative(target, service.image.workdir))
+    if _image_has(application, service, service.build.context, target):
+        return service.build.context
+    return None
+
+
+def _check_unmounted_databases(application: Application, service: Service, findings: Findings) -> None:
+    """Warn of a SQLite file that no mount has ever covered. Compose kept it until the container was replaced."""
+    if service.build is None or service.is_proxy or service.is_store:
+        return
+    targets = [*service.image.volumes, *(joined(mount.value.target) for mount in service.document.volumes)]
+    files = written_files.sqlite_files(application, service, service.build.context, service.image.workdir)
+    if written_files.has_database_server(application):  # a file in the checkout is then a leftover
+        files = written_files.configured_sqlite_files(application, service.build.context, service.image.workdir)
+    if files and not any(contains(target, path) for target in targets for path in files):
+        text = f"If {service.name} writes {files[0]}, each release would discard it. Move it into a folder with a volume."
+        findings.obstruct(f"{service.name}.sqlite:{files[0]}", text)
+
+
+def _keep(application: Application, service: Service, mount: MountDocument, path: str, findings: Findings) -> list[Edit]:
+    """Return the edits that put `path`, which was below a removed mount, on a volume."""
+    repository = application.repository
+    name = service.name
+    source = _folder_behind(application, service, mount)
+    top = mount.source if source is None else source
+    edits = []
+
+    def in_repository(inner: str) -> str:
+        return joined(top, relative(inner, mount.target))
+
+    folder = path
+    if posixpath.splitext(path)[1] and not repository.files_in(in_repository(path)):
+        folder = posixpath.dirname(path)
+        if folder == joined(mount.target) or written_files.has_code(application, in_repository(folder)):
+            folder = joined(folder, _SQLITE_FOLDER)
+            edits = _move_database(service, path)
+            if not edits:
+                text = (
+                    f"{name} writes {path} beside its code, where a volume would hide each new build. Let the program use "
+                    f"{joined(mount.target, 'data', posixpath.basename(path))}, and give that path as the answer."
+                )
+                findings.obstruct(f"{name}.file:{path}", text)
+                return []
+        service.databases.append(folder)
+    elif written_files.has_code(application, in_repository(folder)) or _hides_build(
+        application, service, replace(mount, target=folder)
+    ):
+        text = f"A volume at {folder} would hide what later builds put there. Keep only what {name} writes while it runs."
+        findings.obstruct(f"{name}.code:{folder}", text)
+    if any(joined(other.target) == folder for other in service.mounts):
+        return edits
+    _check_owner(application, service, folder, in_repository(folder), findings)
+    return edits + _add_volume(application, service, folder, in_repository(folder), findings)
+
+
+def _move_database(service: Service, path: str) -> list[Edit]:
+    """Point the variables that name a SQLite file at a folder of its own."""
+    file = posixpath.basename(path)
+    edits = []
+    for variable, value in (service.image.variables | service.document.environment).items():
+        if value and value.endswith(file) and posixpath.basename(written_files.sqlite_path(value) or "") == file:
+            moved = f"{value.removesuffix(file)}{_SQLITE_FOLDER}/{file}"
+            edits.append(Edit(("services", service.name, "environment", variable), moved, "on a volume, apart from the code"))
+    return edits
+
+
+def _check_owner(application: Application, service: Service, folder: str, source: str, findings: Findings) -> None:
+    """Require that the image has a kept folder unless the program is root, because a volume takes its owner from there."""
+    assert service.build is not None
+    user = service.document.user or service.image.user
+    if user.partition(":")[0] in ("", "0", "root"):
+        return
+    is_copied = application.repository.files_in(source) and not service.build.ignores(application.repository, source)
+    if is_copied and "chown" in application.repository.text(service.build.dockerfile):
+        return
+    if not any(posixpath.basename(folder) in step for step in service.image.steps):
+        step = f"RUN mkdir -p {folder} && chown {user} {folder}"
+        text = f"{service.name} couldn't write to a new volume. Add `{step}` to {service.build.dockerfile}, before any USER."
+        findings.obstruct(f"{service.name}.owner:{folder}", text)
+
+
+def _add_volume(application: Application, service: Service, folder: str, source: str, findings: Findings) -> list[Edit]:
+    """Mount a volume that every service shares which had the repository's folder `source`."""
+    comment = "what the program writes there is kept"
+    volume = "kept-" + re.sub(r"[^\w.-]", "-", source, flags=re.ASCII)
+    edits = [Edit(("volumes", volume), {}, f"takes the place of {source}")]
+    users = [(service, MountDocument(type=MountType.VOLUME, target=folder))]
+    for other in application.services.values():
+        for mount in list(other.mounts):
+            shown = application.source_of(mount)
+            if shown == source:
+                other.mounts.remove(mount)
+                users.append((other, mount))
+            elif shown is not None and other.is_proxy and contains(shown, source):
+                if not application.repository.files_in(source):
+                    text = (
+                        f"{other.name} needs the folder {source} in git, to mount its volume there. Commit {source}/.gitkeep."
+                    )
+                    findings.obstruct(f"{other.name}.folder:{source}", text)
+                users.append((other, replace(mount, target=joined(mount.target, relative(source, shown)), read_only=True)))
+    for user, mount in users:
+        user.mounts.append(replace(mount, type=MountType.VOLUME, source=volume))
+        mode = ":ro" if mount.read_only else ""
+        edits.append(service_edit(user.name, "volumes", [f"{volume}:{mount.target}{mode}"], comment))
+    return edits

@@ -1,0 +1,82 @@
+"""Chooses a repository's production files, and loads them with production's variables."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Mapping
+from dataclasses import replace
+
+from stackd.base.errors import Refused, SpecErrors
+from stackd.gitops.discovery import StackFile, is_conventional
+from stackd.gitops.not_stacks import declared_name, services_in
+from stackd.gitops.proposed_settings import VariablesIn, propose_settings
+from stackd.gitops.reader import StackReader
+from stackd.gitops.settings import SETTINGS_FILE, load_settings
+from stackd.launch import env_files
+from stackd.launch.application import Application, load_application, words
+from stackd.launch.repository import Repository, joined
+from stackd.spec.dotenv import VARIABLES_FILE
+
+
+def configured_stacks(repository: Repository, name: str) -> list[StackFile]:
+    """Return the stacks that a source would find today in the repository `name`. Raises SpecErrors."""
+    settings, problems = load_settings(repository.tree.files(""))
+    if problems:
+        raise SpecErrors(problems)
+    files = StackReader({}, settings=settings).read(repository.tree, name).files
+    return [file if file.is_renamed else _with_written_name(repository, file) for file in files]
+
+
+def propose_stack(repository: Repository, name: str, variables_in: VariablesIn, given: tuple[str, ...]) -> StackFile:
+    """Choose the files and the name of the stack, for a repository without settings. Raises Refused if that is unclear."""
+    proposal = propose_settings(repository.tree, name, variables_in, given)
+    found = StackReader({}, settings=proposal.settings).read(repository.tree, name).files
+    stacks = [file for file in found if not file.folder] or found
+    stacks = [file for file in stacks if file.is_declared or is_conventional(file.path)] or stacks
+    has_doubts = any("/" not in path and words(path) & {"prod", "production"} for path in proposal.doubtful)
+    if len(stacks) != 1 or has_doubts:
+        paths = [path for path in repository.tree.paths() if services_in(repository.read(path) or b"")]
+        if not paths:
+            raise Refused("cli.files.none", "cannot launch: the commit has no Compose file", hint="commit a compose.yaml")
+        hint = "name them in the order in which they are merged, as in `stackd launch -f compose.yaml -f compose.prod.yaml`"
+        raise Refused("launch.files.unclear", f"cannot tell which files are for production: {', '.join(paths)}", hint=hint)
+    file = without_laptop_override(repository, stacks[0])
+    if file.is_renamed:
+        return file
+    return _with_written_name(repository, replace(file, name=name))
+
+
+def without_laptop_override(repository: Repository, file: StackFile) -> StackFile:
+    """Leave out `compose.override.yaml`, unless it was listed, or the base file is incomplete without it."""
+    if file.is_declared or not all(services_in(repository.read(file.path) or b"").values()):
+        return file
+    return replace(file, overrides=())
+
+
+def only_stack(stacks: list[StackFile], name: str) -> StackFile:
+    """Return the configured stack to launch, which `name` selects among several. Raises Refused."""
+    chosen = [stack for stack in stacks if name in ("", stack.name)]
+    if len(chosen) == 1:
+        return chosen[0]
+    names = ", ".join(stack.name for stack in stacks) or "none"
+    hint = f"select one with --name, or change {SETTINGS_FILE}"
+    raise Refused("launch.files.unclear", f"cannot choose the stack to launch: the repository already has {names}", hint=hint)
+
+
+def with_values(repository: Repository, file: StackFile, environment: str, values: Mapping[str, bytes | None]) -> Application:
+    """Load an application as if production's version of each env file in `values` were committed, unencrypted.
+
+    None stands for a version that the repository already has.
+    """
+    overrides = {path: env_files.own_version(path, environment) for path in values}
+    own = {joined(file.folder, overrides[path]): data for path, data in values.items() if data is not None}
+    application = load_application(repository.with_files(own), file, environment, overrides)
+    examples = list(file.paths)
+    for path in (VARIABLES_FILE, *values):
+        examples += env_files.examples_of(repository, posixpath.join(file.folder, path))
+    return replace(application, own_files=tuple(own), examples={path: repository.text(path) for path in examples})
+
+
+def _with_written_name(repository: Repository, file: StackFile) -> StackFile:
+    names = (declared_name(repository.read(path) or b"") for path in reversed(file.paths))
+    return replace(file, name=next(filter(None, names), file.name))

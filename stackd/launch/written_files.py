@@ -1,0 +1,107 @@
+"""Finds the signs of what a program writes beside its code: upload folders and SQLite files."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from pathlib import PurePosixPath
+
+from stackd.launch.application import Application, Service, words
+from stackd.launch.repository import contains, joined, relative
+
+UPLOAD_FOLDERS = frozenset({"attachments", "avatars", "media", "mediafiles", "upload", "uploads"})
+DATA_FOLDERS = UPLOAD_FOLDERS | {"data", "instance", "storage"}
+
+SQLITE_FILE = re.compile(r"[\w./-]*\w\.(?:sqlite3?|db)(?![\w./-])")
+
+_QUOTED_SQLITE_FILE = re.compile(
+    r"""(?:["']|sqlite:///|file:|database: )([\w./-]*\w\.(?:sqlite3?|db))(?:["']|$)""", re.MULTILINE
+)
+_CODE = re.compile(r"\.(py|rb|php|[cm]?[jt]sx?|go|rs|java|jar|cs|exs?|html|vue|prisma)$")
+_SETTINGS = re.compile(r"(^|/)(settings|config|base|production|database|db|app|main|server|index|schema)\.\w+$")
+_SERVERS = frozenset({"mariadb", "mongo", "mssql", "mysql", "pgvector", "postgis", "postgres", "postgresql"})
+_MAX_FILES = 200
+
+
+def is_code(path: str) -> bool:
+    return bool(_CODE.search(path))
+
+
+def has_code(application: Application, folder: str) -> bool:
+    """Return True if a folder has committed source files."""
+    return any(map(is_code, application.repository.files_in(folder)))
+
+
+def has_database_server(application: Application) -> bool:
+    return any(words(service.image.base) & _SERVERS for service in application.services.values())
+
+
+def likely_written(application: Application, service: Service, source: str, target: str) -> list[str]:
+    """Return the paths in the container that a service probably writes through its mount of `source` at `target`."""
+    repository = application.repository
+    paths = [*repository.untracked, *repository.files_in(source), *_ignored_names(application, source)]
+    folders = set()
+    for path in paths:
+        if not contains(source, path):
+            continue
+        parts = PurePosixPath(relative(path, source)).parts[:3]
+        if (name := next((part for part in parts if part in DATA_FOLDERS), None)) and not parts[0].startswith("."):
+            folders.add("/".join(parts[: parts.index(name) + 1]))
+    stores = [other for other in application.services.values() if other.is_store]
+    for stored in filter(None, (application.source_of(mount) for store in stores for mount in store.mounts)):
+        folders.discard(relative(stored, source))
+    found = {joined(target, folder) for folder in folders if not repository.has_content(joined(source, folder))}
+    for other in application.services.values():
+        for shown in filter(None, map(application.source_of, other.mounts)):
+            if other.is_proxy and contains(source, shown) and not (repository.has_file(shown) or repository.has_content(shown)):
+                found.add(joined(target, relative(shown, source)))
+    found.update(path for path in sqlite_files(application, service, source, target) if contains(target, path))
+    covered = [joined(mount.target) for mount in service.mounts if not contains(joined(mount.target), target)]
+    return sorted(path for path in found if not any(contains(folder, path) for folder in covered))
+
+
+def sqlite_files(application: Application, service: Service, source: str, target: str) -> list[str]:
+    """Return the likely paths of a service's SQLite files, if the repository's folder `source` is at `target`."""
+    repository = application.repository
+    workdir = service.document.working_dir or service.image.workdir
+    found = set()
+    for value in filter(None, (service.image.variables | service.document.environment).values()):
+        if path := sqlite_path(value):
+            found.add(joined(workdir, path))
+    for path in (*repository.untracked, *_without_tests(application, source)):
+        if contains(source, path) and SQLITE_FILE.fullmatch(path) and not path.endswith("Thumbs.db"):
+            found.add(joined(target, relative(path, source)))
+    return sorted(found) or configured_sqlite_files(application, source, target)
+
+
+def configured_sqlite_files(application: Application, source: str, target: str) -> list[str]:
+    """Return the SQLite files that a program's settings name, unless they are only a fallback for a database server."""
+    found = set()
+    has_server = has_database_server(application)
+    for path in list(filter(_SETTINGS.search, _without_tests(application, source)))[:_MAX_FILES]:
+        text = re.sub(r"(?m)^[ \t]*(#|//).*", "", application.repository.text(path))
+        if "sqlite" not in text.lower() or (has_server and words(text) & _SERVERS):
+            continue
+        for line in text.splitlines():
+            if not (has_server and re.search("env|default|config", line, re.IGNORECASE)):
+                found |= {joined(target, name) for name in _QUOTED_SQLITE_FILE.findall(line)}
+    return sorted(found)
+
+
+def _without_tests(application: Application, folder: str) -> list[str]:
+    return [path for path in application.repository.files_in(folder) if not words(path) & {"test", "tests", "fixtures"}]
+
+
+def sqlite_path(value: str) -> str | None:
+    """Return the file that a variable's value names, as in `sqlite:///app.db` or `file:./app.db`."""
+    found = SQLITE_FILE.match(re.sub(r"^(jdbc:)?(sqlite[\w+]*:(///?)?|file:|Data Source=)", "", value))
+    return found[0] if found else None
+
+
+def _ignored_names(application: Application, folder: str) -> list[str]:
+    """Return the paths that `.gitignore` lists, since a fresh clone has no other trace of them."""
+    names = []
+    for place in {"", folder}:
+        text = application.repository.text(posixpath.join(place, ".gitignore"))
+        names += [joined(place, name) for name in re.findall(r"(?m)^/?(\w[\w/-]*?)[/*]*\r?$", text)]
+    return [name for name in names if posixpath.basename(name) != "instance"]  # every Python template lists it
