@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import shlex
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -25,6 +24,7 @@ from stackd.spec.stack import ExternalKind
 from stackd.spec.yaml_writer import yaml_text
 
 if TYPE_CHECKING:
+    from stackd.cli.commands.takeover.production_advice import Advice
     from stackd.gitops.dialects import DialectChoice
     from stackd.gitops.stack_needs import SeededVolume, StackNeeds
 
@@ -56,7 +56,8 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     provide it, and checks that a new cluster would then accept the stack. Files whose use is unclear are listed and left out.
     No daemon is needed.
     """
-    from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables  # lazy imports: they take 0.1 s
+    from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables, path_in_repository  # lazy: 0.1 s
+    from stackd.cli.commands.takeover.production_advice import production_advice
     from stackd.gitops.checkout_differences import with_differences
     from stackd.gitops.directory import DirectoryFiles
     from stackd.gitops.environments import as_overlay
@@ -67,7 +68,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
     exists = path.exists() or path.is_symlink()
-    given = tuple(dict.fromkeys(_path_in_repository(folder, file, set(tree.paths())) for file in files))
+    given = tuple(dict.fromkeys(path_in_repository(folder, file, set(tree.paths())) for file in files))
     proposed = propose_settings(tree, name, cache(partial(dotenv_variables, folder)), given)
     proposal = settings_document(proposed.settings)
     settings, problems = load_settings(DirectoryFiles(folder)) if exists else (read_settings(yaml_text(proposal).encode()), ())
@@ -99,6 +100,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     skipped |= {path: why for path, why in doubtful.items() if path in skipped}
     skipped |= left_out
     steps = list(_steps(folder, stacks)) if stacks else []
+    advice = list(production_advice(folder, tree, found.files, stacks))
     if invocation.as_json:
         report = {
             "settings": proposal,
@@ -106,11 +108,12 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
             "stacks": [_record(one, dialects[one.file]) for one in stacks],
             "doubtful": [{"path": path, "reason": reason} for path, reason in doubtful.items()],
             "skipped": [{"path": path, "reason": reason} for path, reason in skipped.items()],
+            "findings": advice,
             "commands": [command for _, commands in steps for command in commands],
         }
         click.echo(document("RepositoryImport", report))
         return
-    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful)):
+    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful), *_advice_lines(advice)):
         click.echo(line)
     if not exists and not dry_run:
         click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
@@ -119,17 +122,6 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
         click.echo(yaml_text(proposal), nl=False)
     for title, commands in steps:
         click.echo("\n".join((f"\n# {title}", *commands)))
-
-
-def _path_in_repository(folder: Path, file: str, paths: Container[str]) -> str:
-    """Return the path of a file that `-f` names, from the working directory or else from `folder`. Raises NotFound."""
-    for start in (Path(), folder):
-        file_path = start / file
-        path = os.path.relpath(file_path.parent.resolve() / file_path.name, folder.resolve())
-        if path in paths:
-            return path
-    hint = "name a YAML file in the repository that git doesn't ignore"
-    raise NotFound("cli.files.none", f"cannot import {file}: {folder} has no such Compose file", hint=hint)
 
 
 def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeeds]:
@@ -206,6 +198,12 @@ def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> 
         yield from (f"  {path} {reason}" for path, reason in doubtful.items())
         yield "To deploy them, add `stacks: {NAME: {files: [BASE, OVERLAY]}}` to .stackd.yaml, and run this command again."
         yield "For a single stack, remove .stackd.yaml instead, and add `-f BASE -f OVERLAY` to this command."
+
+
+def _advice_lines(advice: Sequence[Advice]) -> Iterator[str]:
+    if advice:
+        yield "\nFor production, consider these changes. `stackd launch` makes them for one application, in a file of its own."
+        yield from (f"  {item.stack}: {item.text}" for item in advice)
 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
