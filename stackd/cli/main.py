@@ -52,6 +52,7 @@ SECTIONS = {
         CommandEntry("wait", "services.lifecycle:wait", "Wait until stacks or services have converged."),
     ),
     "Deploy from git": (
+        CommandEntry("launch", "launch.command:launch", "Take a Compose repository to production."),
         CommandEntry("source", "sources.source:source", "Manage deployment sources."),
         CommandEntry("sync", "sources.sync:sync", "Sync sources now instead of at the next poll."),
         CommandEntry("approve", "sources.approve:approve", "Approve and deploy a pending commit."),
@@ -106,7 +107,7 @@ SECTIONS = {
 """Top-level commands by help heading. A test checks that each summary is the first sentence of the command's own help."""
 
 EVERYDAY = {
-    "Deploy": ("new", "plan", "apply", "source", "history", "rollback"),
+    "Deploy": ("launch", "new", "plan", "apply", "source", "history", "rollback"),
     "Monitor and debug": ("status", "ps", "logs", "why", "exec", "ui"),
     "Operate": ("up", "doctor", "cluster", "node", "secret", "volume"),
 }

@@ -26,6 +26,11 @@ def ingress_ports(node: Node | None) -> tuple[int, int] | None:
     it runs none.
     """
     value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
+    return entry_ports(value)
+
+
+def entry_ports(value: str) -> tuple[int, int] | None:
+    """Return the HTTP and HTTPS ports that a value of the `stackd.entry` label stands for, or None for no proxy."""
     if value.lower() in _OFF:
         return None
     first, _, second = value.partition(":")

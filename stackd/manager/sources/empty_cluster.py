@@ -109,7 +109,7 @@ class EmptyCluster:
         """
         store = self._with_access(tuple(allowed)).fork()
         loaded = {one.spec.name: one for one in stacks}
-        specs = [_without_secrets(one.spec) for one in loaded.values()]
+        specs = [without_secrets(one.spec) for one in loaded.values()]
         existing = dict.fromkeys((*created, *undefined_externals(specs)))
         if existing:
             forecast(store, [command for one in existing for command in self._creation(one)], store.view.now, ahead=False)
@@ -150,7 +150,8 @@ class EmptyCluster:
         yield inputs.CreateFile(kind=external.kind, file=FileManifest(name=external.name, digest=blob.digest), principal=SYSTEM)
 
 
-def _without_secrets(stack: StackSpec) -> StackSpec:
+def without_secrets(stack: StackSpec) -> StackSpec:
+    """Give a stack's encrypted secrets a stand-in value, so that it can be planned without a key."""
     secrets = (replace(one, data=_CONTENT, encrypted="") if one.encrypted else one for one in stack.secrets)
     return replace(stack, secrets=tuple(secrets))
 

@@ -1,4 +1,4 @@
-"""A real Gitea on the loopback address, with the user `example` and its private repository `shop`."""
+"""A real Gitea, by default on the loopback address, with the user `example` and its private repository `shop`."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _SCOPES = "write:user,write:repository,write:issue"
 _SETTINGS = """
 [server]
 PROTOCOL = {scheme}
-HTTP_ADDR = 127.0.0.1
+HTTP_ADDR = {host}
 HTTP_PORT = {port}
-ROOT_URL = {scheme}://127.0.0.1:{port}
+ROOT_URL = {scheme}://{host}:{port}
 OFFLINE_MODE = true
 CERT_FILE = ../cert.pem
 KEY_FILE = ../key.pem
@@ -62,7 +62,8 @@ def gitea_server(enter=(), address=ADDRESS):
     """Run Gitea in the namespace that the command `enter` selects. It refuses to run as root, which runs it as nobody."""
     with tempfile.TemporaryDirectory(prefix="gitea-") as folder:
         home = Path(folder)
-        (home / "app.ini").write_text(_SETTINGS.format(scheme=urlsplit(address).scheme, port=urlsplit(address).port))
+        url = urlsplit(address)
+        (home / "app.ini").write_text(_SETTINGS.format(scheme=url.scheme, host=url.hostname, port=url.port))
         for path in (home, home / "app.ini"):
             os.chown(path, os.geteuid() or NOBODY, -1)
         user = [] if os.geteuid() else ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
@@ -72,7 +73,7 @@ def gitea_server(enter=(), address=ADDRESS):
         def run(command):
             return subprocess.check_output([*program, *command.split()], text=True, **place)
 
-        run("cert --host 127.0.0.1 --ca --ecdsa-curve P256")
+        run(f"cert --host {url.hostname} --ca --ecdsa-curve P256")
         run("migrate")
         run("admin user create --username example --random-password --email a@example.org --must-change-password=false")
         token = run(f"admin user generate-access-token --username example --scopes {_SCOPES} --raw").split()[-1]

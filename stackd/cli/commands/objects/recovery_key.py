@@ -25,6 +25,12 @@ def read_recovery_key(path: str) -> str:
 
 
 def set_up_recovery_key(daemon: Daemon, path: str, *, replaces: bool) -> None:
+    """Store the recovery key, and say what to do with it."""
+    store_recovery_key(daemon, path, replaces=replaces)
+    click.echo(f"Keep {path} outside the cluster and outside git. Next, run `stackd cluster export DIR`.", err=True)
+
+
+def store_recovery_key(daemon: Daemon, path: str, *, replaces: bool) -> None:
     """Give the cluster the key in `path`. If there is no such file, a new key is first stored there."""
     exists = path == "-" or Path(path).exists()
     identity = read_recovery_key(path) if exists else age.new_identity()
@@ -38,4 +44,3 @@ def set_up_recovery_key(daemon: Daemon, path: str, *, replaces: bool) -> None:
         except OSError as error:
             raise StackdError("cluster.file.unwritable", f"cannot write {path}: {error.strerror}") from error
     daemon.call(SET_RECOVERY_KEY, RecoveryKeyRequest(identity=identity))
-    click.echo(f"Keep {path} outside the cluster and outside git. Next, run `stackd cluster export DIR`.", err=True)

@@ -114,7 +114,7 @@ def _request_fields(
     if approval:
         source_options["needs_approval"] = approval == "manual"
     if signers:
-        source_options["signers"] = _read_text(signers)
+        source_options["signers"] = read_text(signers)
         if not source_options["signers"].strip():
             raise click.BadParameter(
                 f"{signers} contains no keys; use --no-signers to accept unsigned commits", param_hint="--signers"
@@ -123,17 +123,18 @@ def _request_fields(
         source_options["reverts"] = on_failure == "revert"
     if ssh_key or known_hosts or token_file or username or authority or hook_secret_file:
         source_options["credentials"] = Credentials(
-            ssh_key=_read_text(ssh_key),
-            known_hosts=_read_text(known_hosts),
+            ssh_key=read_text(ssh_key),
+            known_hosts=read_text(known_hosts),
             user=username or "",
-            token=_read_text(token_file).strip(),
-            authority=_read_text(authority),
-            hook=_read_text(hook_secret_file).strip(),
+            token=read_text(token_file).strip(),
+            authority=read_text(authority),
+            hook=read_text(hook_secret_file).strip(),
         )
     return {name: value for name, value in source_options.items() if value is not None}
 
 
-def _read_text(path: str | None) -> str:
+def read_text(path: str | None) -> str:
+    """Return the text of the file that an option names, or "" if the option is absent."""
     if not path:
         return ""
     try:

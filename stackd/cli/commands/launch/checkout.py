@@ -1,0 +1,110 @@
+"""The user's git checkout. git runs with the user's own settings, credentials and hooks."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from stackd.base.errors import Refused, StackdError
+from stackd.cli.local_repository import git_lines, repository_root
+from stackd.util.input_files import read_path
+
+_CLUSTER_SETTING = "stackd.launched"
+
+
+class Checkout:
+    """The checkout that contains `folder`, and the remote branch to which it pushes. Raises Refused if it can't be deployed."""
+
+    def __init__(self, folder: Path) -> None:
+        top = repository_root(folder)
+        if top is None:
+            raise _unusable(f"{folder} is not in a git repository", "run the command in a checkout of your application")
+        self.top = top
+        local = self._value("symbolic-ref", "--quiet", "--short", "HEAD")
+        if not local or not self.head():
+            raise _unusable("the checkout is on no branch with a commit", "commit your files, or run `git switch BRANCH`")
+        if self._value("rev-parse", "--quiet", "--verify", "MERGE_HEAD"):
+            raise _unusable("a merge is in progress", "finish it, or run `git merge --abort`")
+        self.branch = local
+        self.remote = self._value("config", f"branch.{local}.remote") or "origin"
+        self.url = self._value("remote", "get-url", "--", self.remote)
+        self._pushed = ""
+
+    def head(self) -> str:
+        return self._value("rev-parse", "--quiet", "--verify", "HEAD")
+
+    def read(self, path: str) -> bytes | None:
+        """Return a file of the working tree, or None if there is none."""
+        return read_path(self.top / path) if (self.top / path).is_file() else None
+
+    def changed(self) -> list[str]:
+        """Return the files that differ from the last commit, including new ones that git doesn't ignore."""
+        listed = self._run("diff", "-z", "--name-only", "HEAD") + self._run("ls-files", "-z", "--others", "--exclude-standard")
+        return sorted(filter(None, listed.split("\0")))
+
+    def ignored(self, paths: Iterable[str]) -> list[str]:
+        """Return those of `paths` that git's ignore rules match."""
+        return [path for path in paths if git_lines(self.top, "check-ignore", "--", path)]
+
+    def fetch(self) -> None:
+        """Learn what the remote's branch has. Raises StackdError."""
+        if not self.url:
+            raise _unusable("the repository has no remote that a server could follow", "run `git remote add origin URL`")
+        ref = f"refs/heads/{self.branch}"
+        if self._run("ls-remote", "--", self.remote, ref):
+            self._run("fetch", "--quiet", "--no-tags", "--", self.remote, ref)
+            self._pushed = self._value("rev-parse", "FETCH_HEAD")
+
+    def default_branch(self) -> str:
+        """Return the branch that a source without a ref follows."""
+        found = re.match(r"ref: refs/heads/(\S+)", self._run("ls-remote", "--symref", "--", self.remote, "HEAD"))
+        return found[1] if found else self.branch
+
+    def remote_has(self, path: str) -> bool:
+        return bool(self._pushed and self._value("ls-tree", self._pushed, "--", path))
+
+    def check_can_push(self) -> None:
+        """Raise StackdError unless git can commit, and the remote's branch has nothing that the checkout lacks."""
+        if self._pushed and self._value("rev-list", "-1", f"HEAD..{self._pushed}"):
+            raise _unusable(f"{self.remote}/{self.branch} has commits that the checkout lacks", "run `git pull`")
+        if not self._value("var", "GIT_COMMITTER_IDENT"):
+            raise _unusable("git doesn't know who you are", "set user.name and user.email with `git config`")
+
+    def unpushed(self) -> list[str]:
+        """Return the ID and the subject of each commit that a push would publish."""
+        return git_lines(self.top, "log", "--format=%h %s", f"{self._pushed}..HEAD" if self._pushed else "HEAD", "--")
+
+    def commit(self, paths: Sequence[str]) -> None:
+        """Commit these files, and nothing else that is staged."""
+        self._run("add", "--force", "--", *paths)
+        self._run("commit", "--quiet", "--only", "--message", "Deploy with stackd", "--", *paths)
+
+    def push(self) -> None:
+        options = [] if self._value("config", f"branch.{self.branch}.merge") else ["--set-upstream"]
+        self._run("push", "--quiet", *options, "--", self.remote, f"HEAD:refs/heads/{self.branch}")
+
+    def launched_cluster(self) -> str:
+        """Return the ID of the cluster for which a launch has last committed here, which tells a retry from a move."""
+        return self._value("config", "--local", _CLUSTER_SETTING)
+
+    def remember_cluster(self, cluster: str) -> None:
+        self._run("config", "--local", _CLUSTER_SETTING, cluster)
+
+    def _value(self, *arguments: str) -> str:
+        return "".join(git_lines(self.top, *arguments)[:1])
+
+    def _run(self, *arguments: str) -> str:
+        command = ["git", "-C", str(self.top), *arguments]
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        if done.returncode:
+            cause = " ".join((done.stderr or done.stdout).decode(errors="replace").split())
+            hint = "correct that, and run `stackd launch` again"
+            raise StackdError("launch.git", f"git {arguments[0]} failed: {cause}", hint=hint)
+        return os.fsdecode(done.stdout)
+
+
+def _unusable(cause: str, hint: str) -> Refused:
+    return Refused("launch.git", f"cannot launch: {cause}", hint=hint)

@@ -1,0 +1,213 @@
+"""Prepares the commit that a launch makes, in memory."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+import click
+
+from stackd.base.errors import Refused, SpecErrors
+from stackd.cli.checkout import dotenv_variables, path_in_repository
+from stackd.cli.commands.launch.session import Session
+from stackd.cli.commands.launch.values import collect_values, edit_again
+from stackd.cli.core.width import wrap
+from stackd.gitops.discovery import StackFile, project_name
+from stackd.gitops.remote import repository_name
+from stackd.gitops.settings import SETTINGS_FILE
+from stackd.launch import env_files, files, production
+from stackd.launch.analysis import analyze
+from stackd.launch.application import Application, load_application
+from stackd.launch.findings import Finding, Findings
+from stackd.launch.repository import Repository, joined
+from stackd.launch.variables import review_values
+from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted import is_encrypted
+from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.passwords import passwords_in
+from stackd.spec.shorthand import stack_name
+
+_GIT_IGNORE = ".gitignore"
+
+
+@dataclass(slots=True)
+class Draft:
+    """The files that a launch puts on top of the last commit, `base`. `file` is the stack with its overlay.
+
+    `secrets` has the plain text of the files that are yet to be encrypted, and `readable` the names that stay plain in each.
+    """
+
+    base: Repository
+    file: StackFile
+    files: dict[str, bytes] = field(default_factory=dict)
+    secrets: dict[str, bytes] = field(default_factory=dict, repr=False)
+    readable: dict[str, list[str]] = field(default_factory=dict)
+    is_new: bool = False
+    """The decisions were made in this run."""
+    is_finished: bool = False
+    """An earlier run has pushed them, and the stack is healthy."""
+
+    @property
+    def repository(self) -> Repository:
+        return self.base.with_files(self.files)
+
+    def diff(self) -> Iterator[str]:
+        """Yield the lines that show the commit, without any secret value."""
+        for path, data in self.files.items():
+            if is_encrypted(data):
+                yield f"+++ {path} (encrypted)"
+                continue
+            after = data.decode("utf-8-sig", errors="replace").splitlines()
+            yield from difflib.unified_diff(self.base.text(path).splitlines(), after, path, path, n=1, lineterm="")
+        for path, data in self.secrets.items():
+            yield f"+++ {path}"
+            for name, value in env_files.values_in(data).items():
+                yield f"+{name}={value if name in self.readable[path] else '(encrypted)'}"
+
+
+def prepare_draft(session: Session, base: Repository) -> Draft:
+    """Make the decisions, unless the checkout has those of an earlier run. Raises StackdError."""
+    checkout = session.checkout
+    begun = _uncommitted(session, base, [SETTINGS_FILE])
+    chosen = _choose_stack(session, base.with_files(begun))
+    overlay = files.overlay_path(chosen)
+    is_listed = overlay in chosen.paths
+    own = replace(chosen, overrides=tuple(path for path in chosen.overrides if path != overlay))
+    draft = Draft(base, chosen if is_listed else replace(own, overrides=(*own.overrides, overlay)))
+    is_healthy = any(stack.name == own.name and stack.health == "healthy" for stack in session.target.facts.stacks)
+    if is_listed and is_healthy and session.is_deployed and checkout.remote_has(overlay) and checkout.read(overlay):
+        click.echo(f"{own.name} is already launched. To change a decision, edit {overlay}, commit and push.")
+        return replace(draft, is_finished=True)
+    application = load_application(base, own, session.environment)
+    click.echo(f"Found {' + '.join(own.paths)} with {', '.join(application.services)}. The stack's name is {own.name}.")
+    encrypted = [_encrypted_path(session, own, path) for path in (VARIABLES_FILE, *env_files.env_files_of(application))]
+    ignore_files = [service.build.ignore_file(base) for service in application.services.values() if service.build]
+    marked = [path for path in (_GIT_IGNORE, *ignore_files) if _has_new_rules(session, base, path)]
+    _check_committed(session, application, {_GIT_IGNORE, *ignore_files}.difference(marked))
+    copies = [joined(own.folder, path) for path in application.loaded.side_files if path.endswith(ENCRYPTED_SUFFIX)]
+    draft.files = begun | _uncommitted(session, base, [overlay, *encrypted, *copies, *marked])
+    if checkout.read(overlay) is None:
+        _decide(session, draft, replace(application, repository=draft.repository))
+    else:
+        click.echo(f"Keeping the decisions in {overlay}, and the encrypted values. Options don't change them.")
+    if not is_listed:
+        encrypted = [path for path in (*encrypted, *copies) if path in draft.secrets or draft.repository.has_file(path)]
+        _add_ignore_rules(session, draft, replace(application, repository=draft.repository), [overlay, *encrypted])
+        existing = draft.repository.text(SETTINGS_FILE)
+        is_alone = not existing or len(production.configured_stacks(base.with_files(begun), own.name)) == 1
+        text = files.settings_text(existing, own, session.environment, is_deployed=session.is_deployed, is_alone=is_alone)
+        draft.files.pop(SETTINGS_FILE, None)  # it is written last, because it marks the other files as complete
+        draft.files[SETTINGS_FILE] = text.encode()
+    return draft
+
+
+def _choose_stack(session: Session, repository: Repository) -> StackFile:
+    options = session.options
+    top = session.checkout.top
+    name = project_name(repository_name(session.source.location if session.source else session.checkout.url) or top.name)
+    given = tuple(path_in_repository(top, file, set(repository.tree.paths())) for file in options.files)
+    if not session.is_deployed and not repository.has_file(SETTINGS_FILE):
+        file = production.propose_stack(repository, name, partial(dotenv_variables, top), given)
+        return replace(file, name=stack_name(options.name or file.name), is_renamed=True)
+    file = production.only_stack(production.configured_stacks(repository, name), options.name)
+    if not session.is_deployed and len(given) < 2:
+        file = production.without_laptop_override(repository, file)
+    if given and given != file.paths[: len(given)]:
+        message = f"cannot use other files: {file.name} is already made of {', '.join(file.paths)}"
+        raise Refused("launch.conflict", message, hint=f"omit -f, or change {SETTINGS_FILE}")
+    if session.source and session.is_deployed and file.name not in session.source.stacks:
+        message = f"cannot launch {file.name}: the cluster runs this repository as {', '.join(session.source.stacks)}"
+        raise Refused(
+            "launch.conflict", message, hint=f"give the stack that name in {SETTINGS_FILE}, so that it keeps its data"
+        )
+    return replace(file, is_renamed=True)
+
+
+def _check_committed(session: Session, application: Application, ignore_files: set[str]) -> None:
+    needed = {
+        *ignore_files,
+        *application.file.paths,
+        *(service.build.dockerfile for service in application.services.values() if service.build),
+    }
+    if changed := ", ".join(sorted(needed.intersection(session.checkout.changed()))):
+        message = f"cannot launch: the server gets only what is committed, and {changed} has changes"
+        raise Refused("launch.git", message, hint="commit them, and run `stackd launch` again")
+
+
+def _decide(session: Session, draft: Draft, outline: Application) -> None:
+    """Get the variables and the answers, and add the overlay and the secrets to the draft."""
+    if session.is_deployed and (session.options.env_files or session.options.profiles):
+        message = f"cannot replace the variables of {outline.file.name}: it is deployed, so its values stay"
+        raise Refused("launch.conflict", message, hint="omit --env-file and --profile, and use `stackd secret edit`")
+    values = {} if session.is_deployed else collect_values(session, outline)
+    application = production.with_values(draft.repository, outline.file, session.environment, values)
+    while any(values.values()) and _wants_to_correct(session, application):
+        values = edit_again(session, values)
+        application = production.with_values(draft.repository, outline.file, session.environment, values)
+    application.is_deployed = session.is_deployed
+    if errors := application.loaded.problems.errors():
+        raise SpecErrors(errors)
+    findings = session.interview.settle(partial(analyze, application))
+    draft.files[files.overlay_path(outline.file)] = files.overlay_text(findings, values).encode()
+    draft.is_new = True
+    readable = env_files.readable_names(production.with_values(draft.repository, draft.file, session.environment, values))
+    for path, data in values.items():
+        if data is None:
+            continue
+        encrypted = _encrypted_path(session, outline.file, path)
+        draft.secrets[encrypted] = data
+        is_interpolated = encrypted == _encrypted_path(session, outline.file, VARIABLES_FILE)
+        plain = {name: value for name, value in env_files.values_in(data).items() if is_interpolated and name in readable}
+        session.interview.settle(partial(_review_readable, plain))
+        draft.readable[encrypted] = sorted(plain)
+
+
+def _wants_to_correct(session: Session, application: Application) -> bool:
+    """Show a person what is wrong with the values, while these can still be edited."""
+    if not session.interview.is_attended:
+        return False
+    findings = Findings({})
+    review_values(application, findings)
+    errors = [f"error: {name} is not set" for name in sorted(env_files.unset_names(application))]
+    errors += [f"error: {error.position}: {error.message}" for error in application.loaded.problems.errors()]
+    lines = errors + [f"note: {finding.text}" for finding in findings.items]
+    if not lines:
+        return False
+    click.echo(wrap("\n".join(lines)))
+    return click.confirm("Edit the variables again?", default=bool(errors))
+
+
+def _review_readable(plain: Mapping[str, str], answers: Mapping[str, str]) -> list[Finding]:
+    findings = Findings(answers)
+    for name, value in plain.items():
+        if passwords_in(name, value):
+            text = f"{name} looks secret, but would be committed readable. Use it only in `environment` or `command`."
+            findings.obstruct(f"readable:{name}", text)
+    return findings.items
+
+
+def _add_ignore_rules(session: Session, draft: Draft, application: Application, paths: list[str]) -> None:
+    additions = {path: [files.DOCKER_COMMENT, *lines] for path, lines in files.docker_ignore_lines(application, paths).items()}
+    if ignored := session.checkout.ignored(dict.fromkeys((SETTINGS_FILE, *paths))):
+        additions[_GIT_IGNORE] = [files.GIT_COMMENT, *(f"!/{path}" for path in ignored)]
+    for path, lines in additions.items():
+        text = (session.checkout.read(path) or b"").decode(errors="surrogateescape")
+        draft.files[path] = files.with_lines(text, lines).encode(errors="surrogateescape")
+
+
+def _has_new_rules(session: Session, base: Repository, path: str) -> bool:
+    """Return True if an interrupted run has added its rules to an ignore file."""
+    local = session.checkout.read(path) or b""
+    return any(mark.encode() in local and mark not in base.text(path) for mark in (files.GIT_COMMENT, files.DOCKER_COMMENT))
+
+
+def _uncommitted(session: Session, base: Repository, paths: list[str]) -> dict[str, bytes]:
+    changed = session.checkout.changed()
+    local = {path: session.checkout.read(path) for path in paths if path in changed or not base.has_file(path)}
+    return {path: data for path, data in local.items() if data is not None}
+
+
+def _encrypted_path(session: Session, file: StackFile, env_file: str) -> str:
+    return joined(file.folder, env_files.own_version(env_file, session.environment) + ENCRYPTED_SUFFIX)

@@ -1,0 +1,31 @@
+"""The options of `stackd launch`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from stackd.base.time import Duration
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LaunchOptions:
+    """The values of the command line. The command's help describes each."""
+
+    server: str
+    files: tuple[str, ...]
+    name: str
+    profiles: tuple[str, ...]
+    domain: str
+    env_files: tuple[str, ...]
+    answers: tuple[str, ...]
+    acme_email: str
+    git: str
+    token_file: str | None
+    username: str | None
+    ssh_key: str | None
+    known_hosts: str | None
+    authority: str | None
+    recovery_key: str
+    timeout: Duration
+    dry_run: bool
+    yes: bool

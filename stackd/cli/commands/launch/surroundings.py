@@ -1,0 +1,141 @@
+"""Checks what a release needs around it: its name, the web ports, DNS, access to the host, and its data."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+from collections.abc import Mapping
+
+from stackd.base.errors import Refused
+from stackd.cli.commands.launch.release import Release
+from stackd.cli.commands.launch.session import Session
+from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS
+from stackd.gitops.discovery import project_name
+from stackd.gitops.stack_needs import denied_host_access
+from stackd.launch.findings import NO, YES, Finding, Findings, bad_answer
+from stackd.security.internal_ca import is_private_name
+from stackd.spec.stack.routes import TLS_AUTO
+from stackd.takeover.container_types import PROJECT, SERVICE
+
+ACME_EMAIL = "certificates"
+
+_CONNECT_SECONDS = 3
+_LIST_CONTAINERS = ("docker", "ps", "--format", f'{{{{.Label "{PROJECT}"}}}} {{{{.Label "{SERVICE}"}}}}')
+
+
+def review_surroundings(session: Session, release: Release, answers: Mapping[str, str], *, has_moved: bool) -> list[Finding]:
+    """Return what stands in a release's way. `has_moved` says that another cluster has run it. Raises Refused."""
+    findings = Findings(answers)
+    facts = session.target.facts
+    if not session.is_deployed:
+        _check_name(session, release)
+        _check_compose(session, release, findings)
+        for service, access in denied_host_access(release.stack.spec, facts.allowed):
+            text = f"{service} {access.what}. Remove that, or go on to give everybody who can push this access to the server."
+            findings.obstruct(f"{service}.access:{access.path or access.key}", text)
+        if release.other_stacks:
+            findings.note("stacks", f"the repository's settings also deploy {', '.join(release.other_stacks)}")
+    addresses = session.target.web_addresses()
+    if release.routes and not facts.entry_nodes:
+        for port in DEFAULT_INGRESS_PORTS:
+            if _is_open(addresses[0], port):
+                text = (
+                    f"A program already listens on port {port} of {addresses[0]}. Find it with `ss -ltnp` there, and stop it."
+                )
+                findings.obstruct(f"port:{port}", text)
+    public = [route for route in release.routes if not is_private_name(route.host)]
+    for host in sorted({route.host for route in public if not route.host.startswith("*")}):
+        _check_dns(host, addresses, findings)
+    if not facts.acme_email and any(route.tls == TLS_AUTO for route in public):
+        text = "Email address for certificates. Giving it accepts the terms of their CA, by default Let's Encrypt"
+        question = findings.ask(ACME_EMAIL, text)
+        if question.answer is not None and "@" not in question.answer:
+            raise bad_answer(question, "give an email address")
+    empty = sorted(set(release.volumes) - {volume.name for volume in facts.volumes})
+    if has_moved and empty:
+        text = (
+            f"{release.name} was launched elsewhere, and would start here with nothing in {', '.join(empty)}. To get its data "
+            "back first, run `stackd cluster init` and `stackd backup target add` on the new server, and commit "
+            "`x-stackd.volumes.when_missing: restore`. "
+            f"Or go on, and then run `stackd volume restore {empty[0]}` for each volume."
+        )
+        findings.obstruct("empty-data", text)
+    return findings.items
+
+
+def _check_name(session: Session, release: Release) -> None:
+    for stack in session.target.facts.stacks:
+        if stack.name == release.name:
+            owner = f"the source {stack.source}" if stack.source else "a manual deployment"
+            message = f"cannot launch {release.name}: {owner} already has a stack of that name"
+            hint = "for another application, pass --name; to move this one, use `stackd source add` and `stackd sync --adopt`"
+            raise Refused("launch.conflict", message, hint=hint)
+
+
+def _check_compose(session: Session, release: Release, findings: Findings) -> None:
+    """Stop if Compose runs the application there. A second database on its volume would corrupt it."""
+    listing = _running_containers(session)
+    if listing is None:
+        if release.volumes:
+            text = f"Without --server, Compose's containers can't be seen. Does Compose run {release.name} there? yes or no"
+            question = findings.ask("compose-runs", text, NO)
+            if question.answer not in (None, YES, NO):
+                raise bad_answer(question, "answer yes or no")
+            if question.answer == YES:
+                raise _takeover(release.name)
+        return
+    projects: dict[str, set[str]] = {}
+    for project, service in (line.split() for line in listing.splitlines() if len(line.split()) == 2):
+        projects.setdefault(project, set()).add(service)
+    for stack in session.target.facts.stacks:
+        projects.pop(stack.name, None)
+    if release.name in projects:
+        raise _takeover(release.name)
+    own = {service.name for service in release.stack.spec.services}
+    for project, services in projects.items():
+        if project == project_name(session.checkout.top.name) or services == own:
+            text = f"Compose runs {project} there, which looks like this application. If it is, {_takeover(project).hint}."
+            findings.obstruct(f"compose:{project}", text)
+
+
+def _takeover(project: str) -> Refused:
+    hint = (
+        f"take it over with its data: on the server, run `stackd import compose {project} --to stacks/` and "
+        f"`stackd apply -f stacks/{project}/stack.yaml --in-place`"
+    )
+    return Refused("launch.conflict", f"cannot launch: Docker Compose runs {project} on the server", hint=hint)
+
+
+def _running_containers(session: Session) -> str | None:
+    """Return the Compose project and service of each container on the server, or None if its Docker can't be asked."""
+    if session.target.server:
+        return session.target.server.run(*_LIST_CONTAINERS)
+    if not session.invocation.is_local:
+        return None
+    try:
+        return subprocess.run(_LIST_CONTAINERS, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return None
+
+
+def _check_dns(host: str, addresses: list[str], findings: Findings) -> None:
+    found = _resolve(host)
+    if not any(found & _resolve(address) for address in addresses):
+        state = f"points at {', '.join(sorted(found))}" if found else "has no address"
+        text = f"{host} {state}. Point it at {addresses[0]}, unless a CDN or a router forwards its requests there."
+        findings.obstruct(f"dns:{host}", text)
+
+
+def _resolve(host: str) -> set[str]:
+    try:
+        return {str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}
+    except OSError:
+        return set()
+
+
+def _is_open(address: str, port: int) -> bool:
+    try:
+        socket.create_connection((address, port), _CONNECT_SECONDS).close()
+    except OSError:
+        return False
+    return True

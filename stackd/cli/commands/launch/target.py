@@ -1,0 +1,150 @@
+"""The cluster that a launch deploys to, which may not exist yet."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import click
+
+from stackd.api.cluster import CLUSTER_INFO
+from stackd.api.control.service import NODES, STACKS, VOLUMES, WHO
+from stackd.api.control.sources import SOURCES
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.contexts import context_path, encode_context, load_context
+from stackd.api.transport.destination import context_names, saved_context
+from stackd.api.views import FileKeyView, NodeView, SourceView, StackView, VolumeView
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.cli.commands.launch.server import MANAGER, Server
+from stackd.cli.commands.objects.environment_keys import public_keys
+from stackd.cli.core.invocation import Invocation
+from stackd.engine.state.host_policy import DATA_FOLDERS
+from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.routes import entry_ports
+from stackd.util.files import write_atomic
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """The state of a cluster. The defaults describe one that is yet to be created."""
+
+    id: str = ""
+    acme_email: str = ""
+    allowed: Sequence[str] = DATA_FOLDERS
+    nodes: Sequence[NodeView] = ()
+    sources: Sequence[SourceView] = ()
+    stacks: Sequence[StackView] = ()
+    volumes: Sequence[VolumeView] = ()
+    keys: Mapping[str, Sequence[FileKeyView]] = field(default_factory=dict)
+
+    @property
+    def entry_nodes(self) -> list[NodeView]:
+        return [node for node in self.nodes if entry_ports(node.labels.get(ENTRY_LABEL, ""))]
+
+    @property
+    def main_node(self) -> NodeView:
+        """Return the node that is to build, and to take the visitors unless another does."""
+        return max(self.nodes, key=lambda node: (node.state == "ready", "docker" in node.executors, node.self_))
+
+
+class Target:
+    """The current cluster, or that of `server`. `facts` are empty until it is connected."""
+
+    def __init__(self, invocation: Invocation, server: Server | None) -> None:
+        self.invocation = invocation
+        self.server = server
+        self.state = MANAGER
+        self.facts = ClusterFacts()
+
+    @property
+    def is_connected(self) -> bool:
+        return bool(self.facts.id)
+
+    def connect(self) -> None:
+        """Read the cluster's facts, if this computer already has access to it."""
+        if self.server is None:
+            self.refresh()
+            return
+        self.state, cluster = self.server.node_state()
+        if self.state != MANAGER:
+            return
+        for name in filter(self._leads_to_server, context_names(self.invocation.environment)):
+            self.invocation.context = name
+            try:
+                self.refresh()
+            except StackdError:  # it has expired, or the host was reinstalled
+                continue
+            if self.facts.id == cluster:
+                return
+        self.facts = ClusterFacts()
+
+    def add_context(self) -> None:
+        """Get an admin's credentials from the server, store them under a new name, and connect."""
+        assert self.server is not None
+        environment = self.invocation.environment
+        name = next(name for name in self._context_names() if name not in context_names(environment))
+        path = context_path(name, environment)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_atomic(path, encode_context(self.server.add_admin()).encode(), mode=0o600, durable=True)
+        self.invocation.context = name
+        try:
+            self.refresh()
+        except Unavailable as error:
+            path.unlink()
+            error.hint = f"let this computer reach port 2377 of {self.server.address}, and run `stackd launch` again"
+            raise
+        if not saved_context(environment):
+            self.run("context", "use", name)
+
+    def refresh(self) -> None:
+        with self.invocation.daemon() as daemon:
+            if (role := daemon.call(WHO, Empty()).role) != "admin":
+                hint = "use an admin's context, or pass --server USER@HOST"
+                raise Refused("launch.server", f"cannot launch as a {role}: only an admin can add a source", hint=hint)
+            cluster = daemon.call(CLUSTER_INFO, Empty()).cluster
+            self.facts = ClusterFacts(
+                id=cluster.id,
+                acme_email=cluster.acme_email,
+                allowed=cluster.allowed,
+                nodes=daemon.call(NODES, Empty()).items,
+                sources=daemon.call(SOURCES, Empty()).items,
+                stacks=daemon.call(STACKS, Empty()).items,
+                volumes=daemon.call(VOLUMES, Empty()).items,
+                keys=public_keys(daemon),
+            )
+
+    def web_addresses(self) -> list[str]:
+        """Return the addresses of the nodes that take, or will take, the visitors."""
+        addresses = []
+        if len(self.facts.nodes) <= 1 and self.server:
+            addresses.append(self.server.address)
+        elif len(self.facts.nodes) == 1 and self.invocation.selected_context:
+            addresses += self._manager_hosts(self.invocation.selected_context)
+        if self.facts.nodes:
+            nodes = self.facts.entry_nodes or [self.facts.main_node]
+            addresses += [node.traffic_address or node.address or "127.0.0.1" for node in nodes]
+        return list(dict.fromkeys(addresses))
+
+    def run(self, *arguments: str) -> None:
+        """Run another stackd command against this cluster, in this process."""
+        root = click.get_current_context().find_root()
+        with root.command.make_context("stackd", list(arguments), obj=self.invocation, color=root.color) as context:
+            root.command.invoke(context)
+
+    def _context_names(self) -> list[str]:
+        assert self.server is not None
+        base = re.sub(r"[^\w.-]+", "-", self.server.address).strip("-")
+        count = len(context_names(self.invocation.environment))
+        return [base, *(f"{base}-{number + 2}" for number in range(count))]
+
+    def _leads_to_server(self, context: str) -> bool:
+        assert self.server is not None
+        return context in self._context_names() or self.server.address in self._manager_hosts(context)
+
+    def _manager_hosts(self, context: str) -> list[str]:
+        try:
+            managers = load_context(context, self.invocation.environment).managers
+        except StackdError:
+            return []
+        return [address.rpartition(":")[0].strip("[]") for address in managers]

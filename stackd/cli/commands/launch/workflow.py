@@ -1,0 +1,205 @@
+"""The course of a launch: decide, check, show, ask, act, and request the site."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import click
+
+from stackd.api.transport.destination import saved_context
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import SECOND
+from stackd.cli.checkout import DigestOnlyStore, untracked_paths
+from stackd.cli.commands.launch.access import find_access
+from stackd.cli.commands.launch.checkout import Checkout
+from stackd.cli.commands.launch.draft import Draft, prepare_draft
+from stackd.cli.commands.launch.interview import Interview
+from stackd.cli.commands.launch.keys import Keys
+from stackd.cli.commands.launch.options import LaunchOptions
+from stackd.cli.commands.launch.release import Release, check_plan, load_release
+from stackd.cli.commands.launch.server import MANAGER, Server
+from stackd.cli.commands.launch.session import Session
+from stackd.cli.commands.launch.site import request_sites
+from stackd.cli.commands.launch.steps import Deployment, Step, server_steps
+from stackd.cli.commands.launch.surroundings import ACME_EMAIL, review_surroundings
+from stackd.cli.commands.launch.target import Target
+from stackd.cli.core.confirm import will_ask
+from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.width import wrap
+from stackd.cli.local_commit import open_commit
+from stackd.gitops.mount_packing import MountPacker
+from stackd.launch.files import overlay_path
+from stackd.launch.repository import Repository
+
+_SHOWN_FILES = 10
+
+
+def run_launch(invocation: Invocation, options: LaunchOptions, report: dict[str, object]) -> None:
+    """Launch the checkout in the working directory. `report` gets the results so far, also if it raises StackdError."""
+    interview = Interview(options, is_attended=will_ask(invocation, yes=options.yes))
+    if not (interview.is_attended or options.yes or options.dry_run):
+        raise click.UsageError("without a terminal, pass --yes to accept the proposals, or --dry-run to see them")
+    if options.acme_email:
+        interview.answers[ACME_EMAIL] = options.acme_email
+    checkout = Checkout(Path.cwd())
+    target = Target(invocation, Server(options.server) if options.server else None)
+    session = Session(invocation, options, checkout, target, interview)
+    try:
+        with open_commit(checkout.top, checkout.head()) as (tree, _):
+            tree = tree.with_files({}, MountPacker(DigestOnlyStore()))
+            _launch(session, Repository(tree, untracked_paths(checkout.top)), report)
+    finally:
+        report["findings"] = [finding.as_record() for finding in interview.findings]
+
+
+def _launch(session: Session, base: Repository, report: dict[str, object]) -> None:
+    has_cluster = _connect(session)
+    access = None
+    if has_cluster:
+        session.checkout.fetch()
+        session.source = session.find_source()
+        access = find_access(session)
+    draft = prepare_draft(session, base)
+    release = load_release(session, draft)
+    report |= {"stack": release.name, "files": [*draft.secrets, *draft.files], "steps": [], "urls": []}
+    _check_domain(session, draft, release)
+    if not has_cluster:
+        _show_commit(session, draft)
+        click.echo("\nNo cluster was asked, so the server, DNS and the remote are unchecked. Nothing was changed.")
+        return
+    deployment = Deployment(session, draft, release, Keys(session, release), access)
+    source = deployment.source_name
+    if not draft.is_finished:
+        report["steps"] = _deploy(deployment)
+    if session.options.dry_run:
+        click.echo("\nNothing was changed.")
+        return
+    _follow(session, draft, source)
+    report["urls"] = request_sites(session, release)
+    _print_next_steps(deployment, source)
+
+
+def _connect(session: Session) -> bool:
+    """Read the cluster's state. Return False if a dry run has to do without one."""
+    target = session.target
+    try:
+        target.connect()
+    except Unavailable as error:
+        if error.code != "api.no_daemon":
+            raise
+        if session.options.dry_run:
+            return False
+        error.hint = "name your server with `--server USER@HOST`, or select a cluster with `stackd context use`"
+        raise
+    if target.state in (MANAGER, "alone") and not target.is_connected:
+        if session.options.dry_run:
+            return False
+        steps = _show_steps("To see what the server already runs, stackd will first", server_steps(target))
+        session.interview.confirm("Go on?")
+        _run_steps(steps)
+        target.state = MANAGER
+    return True
+
+
+def _check_domain(session: Session, draft: Draft, release: Release) -> None:
+    domain = session.options.domain.partition(",")[0].partition("/")[0].lower()
+    hosts = sorted({route.host for route in release.routes})
+    if domain and domain not in hosts and draft.is_new:
+        message = f"cannot serve {domain}: the files and answers already route {', '.join(hosts) or 'nothing'}"
+        raise Refused("launch.conflict", message, hint="change the route, or the variable in its label, or omit --domain")
+
+
+def _deploy(deployment: Deployment) -> list[str]:
+    """Check the surroundings, show all changes, and make them if the user agrees. Return their titles."""
+    session = deployment.session
+    target = session.target
+    session.checkout.check_can_push()
+    session.interview.settle(partial(review_surroundings, session, deployment.release, has_moved=_has_moved(deployment)))
+    if target.is_connected:
+        check_plan(session, deployment.release)
+    _show_commit(session, deployment.draft)
+    where = session.options.server or session.invocation.describe_cluster()
+    steps = _show_steps(f"For {where}, stackd will", [*server_steps(target), *deployment.steps()])
+    titles = [step.title for step in steps]
+    if session.options.dry_run or not steps:
+        return titles
+    session.interview.confirm("Go on?")
+    if not target.is_connected:
+        _run_steps(server_steps(target))
+        if target.facts.sources or target.facts.stacks:
+            message = f"cannot go on: the daemon on {where} was only stopped, and already has stacks or sources"
+            raise Refused("launch.conflict", message, hint="run `stackd launch` again, which takes them into account")
+        check_plan(session, deployment.release)
+    _run_steps(deployment.steps())
+    return titles
+
+
+def _has_moved(deployment: Deployment) -> bool:
+    session = deployment.session
+    if session.source or (session.target.is_connected and session.checkout.launched_cluster() == session.target.facts.id):
+        return False
+    return bool(deployment.keys.foreign) or session.checkout.remote_has(overlay_path(deployment.draft.file))
+
+
+def _show_commit(session: Session, draft: Draft) -> None:
+    if draft.is_new:
+        session.interview.check_all_used()
+    click.echo("\n".join(("", *draft.diff())))
+    if others := [path for path in session.checkout.changed() if path not in draft.files]:
+        shown = ", ".join(others[:_SHOWN_FILES])
+        click.echo(wrap(f"note: your uncommitted changes stay here, and aren't deployed, such as {shown}"))
+
+
+def _show_steps(heading: str, steps: Sequence[Step]) -> list[Step]:
+    left = [step for step in steps if not step.is_done]
+    if left:
+        click.echo(wrap("\n".join((f"\n{heading}:", *(f"  - {step.title}" for step in left)))))
+    return left
+
+
+def _run_steps(steps: Sequence[Step]) -> None:
+    for step in steps:
+        if not step.is_done:
+            click.echo(wrap(f"==> {step.title}"))
+            try:
+                step.run()
+            except OSError as error:
+                hint = "correct that, and run `stackd launch` again"
+                raise StackdError("launch.step", f"cannot {step.title}: {error}", hint=hint) from error
+
+
+def _follow(session: Session, draft: Draft, source: str) -> None:
+    """Show the source's build and rollout until they end. What an earlier run has left failed is tried again."""
+    if not draft.is_finished:
+        earlier = session.source
+        is_retry = earlier is not None and earlier.seen == session.checkout.head() and not earlier.hold
+        session.target.run(
+            "sync", source, "--retry" if is_retry else "--wait", f"--timeout={session.options.timeout // SECOND}s"
+        )
+    session.target.refresh()
+
+
+def _print_next_steps(deployment: Deployment, source: str) -> None:
+    session = deployment.session
+    facts = session.target.facts
+    release = deployment.release
+    lines = [f"The source {source} follows every push to {session.checkout.branch}."]
+    if session.source and session.source.error and deployment.draft.is_finished:
+        lines.append(f"warning: its last sync failed: {session.source.error}")
+    if paths := [*deployment.draft.secrets, *release.encrypted]:
+        lines.append(f"To change a variable, run `stackd secret edit {paths[0]}`, commit and push.")
+        lines.append(deployment.keys.advice(release))
+    own = {volume.name for volume in facts.volumes if any(user.startswith(f"{release.name}_") for user in volume.used_by)}
+    saved = {volume.name for volume in facts.volumes if volume.backup is not None}
+    if unsaved := sorted(own.union(release.volumes) - saved):
+        lines.append(f"Not backed up yet: {', '.join(unsaved)}. Start with `stackd backup target add --help`.")
+    lines.append(
+        f"The cluster polls for pushes. To deploy at once, run `stackd sync {source} --wait`, or set up a webhook with "
+        f"`stackd source update {source} --hook-secret-file FILE` and the daemon's --hooks-addr."
+    )
+    context = session.invocation.context
+    if session.options.server and saved_context(session.invocation.environment) != context:
+        lines.append(f"For these commands, first run `stackd context use {context}`.")
+    click.echo(wrap("\n".join(lines)))

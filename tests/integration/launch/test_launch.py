@@ -1,0 +1,143 @@
+"""`stackd launch` takes untidy repositories from a laptop to servers, over real SSH and from a private Gitea.
+
+This follows docs/guides/launch.md. The servers have no systemd, so their daemons are already running.
+"""
+
+import json
+
+import pytest
+
+from tests.support.builders.sources import write
+from tests.support.hosts.laptop import laptop_with_servers
+from tests.support.stack_files.untidy_shop import COMPOSE, FILES, PRODUCTION
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.needs("root", "net", "docker", "busybox", "git", "gitea", "sshd", "haproxy", "docker-compose"),
+    pytest.mark.timeout(1800),
+]
+
+ANSWERS = "--yes --token-file ~/token --env-file ~/live.env --answer web.keep:/app=www/uploads"
+
+
+def create_shop(laptop, name="shop", files=FILES):
+    write(laptop.home, {"live.env": PRODUCTION})
+    laptop.create_repository(name, files)
+
+
+def release(laptop, script, code=0):
+    return laptop.run(f"{script} && git commit -qam change && git push -q && stackd sync shop --wait", code)
+
+
+def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_path):
+    with laptop_with_servers(tmp_path, 1) as laptop:
+        create_shop(laptop)
+        before = laptop.run("docker-compose config")
+        laptop.run("git commit -q --allow-empty -m 'Not pushed yet' && echo mine >notes && git add notes")
+        command = f"{laptop.launch_command()} {ANSWERS} --domain shop.test"
+        said = laptop.run(command)
+        for expected in ("Not pushed yet", "https://shop.test answers with status 200", "Not backed up yet: shop_db"):
+            assert expected in said
+        assert laptop.run(laptop.curl("shop.test", "settings")) == "live-key db\n"
+        assert "live-key" not in said + laptop.run("git log --patch")
+        assert laptop.run("git status --short") == "A  notes\n"
+        assert laptop.run("docker-compose config") == before
+        laptop.run(f"curl -s -m 5 {laptop.addresses[0]}:5432", code=7)
+
+        again = json.loads(laptop.run(f"{command} -o json 2>/dev/null"))
+        assert (again["steps"], again["files"], again["urls"]) == ([], [], ["https://shop.test"])
+
+        laptop.run("stackd exec shop_web sh -c 'printf picture >www/uploads/a'")
+        visits = f"until [ -e ~/end ]; do {laptop.curl('shop.test')}; echo; sleep 0.3; done >~/visits 2>&1"
+        with laptop.start(visits):
+            try:
+                release(laptop, "printf two >www/index.html")
+                release(laptop, "sed -i '1i if then' start.sh", code=6)
+            finally:
+                (tmp_path / "end").touch()
+        assert set((tmp_path / "visits").read_text().splitlines()) == {"one", "two"}
+
+        build = laptop.run(laptop.curl("shop.test", "build"))
+        release(laptop, "sed -i 1d start.sh && EDITOR='sed -i s/live-/new-/' stackd secret edit .env.production.enc")
+        assert laptop.run(laptop.curl("shop.test", "settings")) == "new-key db\n"
+        assert laptop.run(laptop.curl("shop.test", "build")) == build
+
+        node = laptop.cluster[0]
+        node.kill()
+        node.engine.docker("kill", *node.engine.docker("ps", "-q").split())
+        node.start()
+        node.eventually(lambda: laptop.run(laptop.curl("shop.test", "uploads/a"), None) == "picture", "the upload is served")
+
+
+def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path):
+    with laptop_with_servers(tmp_path, 1) as laptop:
+        create_shop(laptop)
+        laptop.environment["EDITOR"] = "sed -i s/laptop-key/typed-key/"
+        dialogue = [
+            ("Token that may read", f"{laptop.gitea.token}\n"),
+            ("Press Enter to edit", "\n"),
+            ("Host name for web", "https://shop.test\n"),
+            ("Host name for web", "shop.test\n"),
+            ("[/app/www/uploads]", "\n"),
+            ("Press Enter to accept", "\n"),
+            ("Go on?", "y\n"),
+            ("==> push", "\x03"),
+        ]
+        code, screen = laptop.converse(laptop.launch_command(), dialogue)
+        assert code != 0
+        assert laptop.gitea.token not in screen
+        laptop.run(f"{laptop.launch_command()} --yes --token-file ~/token")
+        assert laptop.run("git rev-list --count origin/main") == "2\n"
+        key = (tmp_path / ".config/stackd/shop-recovery.txt").read_text()
+
+        create_shop(laptop, "blog", FILES | {"Dockerfile": FILES["Dockerfile"] + "RUN false\n"})
+        command = f"stackd launch --ca {laptop.gitea.certificate} {ANSWERS} --answer compose-runs=no"
+        assert "shop.test" in laptop.run(f"{command} --domain shop.test", code=3).rpartition("error")[2]
+        assert laptop.run("git status --short") == ""
+        assert "answers with" not in laptop.run(f"! {command} --domain blog.test")
+        assert "answers with" not in laptop.run(f"! {command} --domain blog.test")
+        laptop.run(f"sed -i '$d' Dockerfile && git commit -qam 'Repair the build' && {command} --domain blog.test")
+        assert laptop.run(laptop.curl("shop.test", "settings")) == "typed-key db\n"
+        assert laptop.run(laptop.curl("blog.test", "settings")) == "live-key db\n"
+        assert [path.read_text() for path in tmp_path.glob(".config/stackd/*-recovery.txt")] == [key]
+
+
+def test_new_server_needs_the_recovery_key_no_compose_and_consent_to_empty_data(tmp_path):
+    with laptop_with_servers(tmp_path, 2) as laptop:
+        create_shop(laptop)
+        laptop.run(f"{laptop.launch_command()} {ANSWERS} --domain shop.test && mv ~/.config/stackd/shop-recovery.txt ~/key")
+        command = f"{laptop.launch_command(1)} --yes --token-file ~/token"
+        assert "--recovery-key" in laptop.run(command, code=3)
+        command += " --recovery-key ~/key"
+
+        engine = laptop.cluster[1].engine
+        labels = ("--label=com.docker.compose.project=shop", "--label=com.docker.compose.service=db")
+        engine.docker("run", "-d", "--name=old", "--network=none", *labels, "store:1", "sleep", "1000")
+        assert "stackd import compose shop" in laptop.run(command, code=3)
+        engine.docker("rm", "-f", "old")
+
+        assert "stackd volume restore shop_db" in laptop.run(command, code=3)
+        laptop.run(f"{command} --answer empty-data=ignore")
+        assert laptop.run(laptop.curl("shop.test", "settings", server=1)) == "live-key db\n"
+        laptop.run("stackd sync shop --wait")  # the first server still reads the variables
+
+
+def test_deployed_repository_keeps_its_source_name_data_and_values(tmp_path):
+    compose = "name: store\n" + COMPOSE.replace("${WEB_PORT:-80}", "8080").replace("build: .", "build: .\n    env_file: .env")
+    with laptop_with_servers(tmp_path, 1) as laptop:
+        create_shop(laptop, files=FILES | {"compose.yaml": compose.partition("networks:")[0]})
+        ssh = f"ssh root@{laptop.addresses[0]} stackd"
+        laptop.run(
+            f"{ssh} cluster init && {ssh} user add ann --role admin | stackd context add old - && stackd context use old"
+        )
+        laptop.run("stackd import repo . && stackd secret keygen && stackd secret encrypt ~/live.env --to .env.enc")
+        laptop.run("git add -f .stackd.yaml .env.enc && git commit -qm deploy && git push -q")
+        access = f"--git $(git remote get-url origin) --token-file ~/token --ca {laptop.gitea.certificate}"
+        laptop.run(f"stackd source add main {access} --builder self && stackd sync --wait")
+        laptop.run("stackd exec store_web sh -c 'printf kept >www/written'")
+
+        assert "may hold data" in laptop.run(f"{laptop.launch_command()} --yes --domain shop.test")
+        assert laptop.run(laptop.curl("shop.test", "written")) == "kept"
+        assert laptop.run(laptop.curl("shop.test", "settings")) == "live-key db\n"
+        assert laptop.run("stackd source ls -o name && stackd stack ls -o name").split() == ["main", "store"]
+        assert ".enc" not in laptop.run("git show --name-only")

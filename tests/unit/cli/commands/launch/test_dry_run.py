@@ -1,0 +1,132 @@
+"""Tests what `stackd launch` decides and checks before it acts."""
+
+import json
+
+import pytest
+
+from stackd.cli.commands.launch import surroundings, workflow
+from stackd.cli.commands.launch.checkout import Checkout
+from stackd.cli.commands.launch.server import STOPPED
+from tests.support.builders.sources import write
+from tests.support.stack_files.repositories import Layout
+from tests.support.stack_files.untidy_shop import COMPOSE, FILES, PRODUCTION
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
+
+ADDRESS = "203.0.113.7"
+ANSWERS = ("--domain", "shop.test", "--answer", "web.keep:/app=none", "--env-file", "../live.env")
+
+
+class NewServer:
+    """A host without a daemon or containers. Changing it fails the test."""
+
+    destination = address = ADDRESS
+    start_daemon = create_cluster = None
+
+    def node_state(self):
+        return STOPPED, ""
+
+    def run(self, *command):
+        assert command[:2] == ("docker", "ps")
+        return ""
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch):
+    repository = Layout(FILES, ()).create(tmp_path / "shop")
+    repository.git("init", "--bare", str(tmp_path / "shop.git"))
+    repository.git("remote", "add", "origin", str(tmp_path / "shop.git"))
+    repository.git("config", "user.name", "test")
+    repository.git("config", "user.email", "test@example.org")
+    write(tmp_path, {"live.env": PRODUCTION})
+    monkeypatch.chdir(repository.path)
+    return repository
+
+
+@pytest.fixture
+def launch(stackd, shop, tmp_path, monkeypatch):
+    stackd.environment["HOME"] = str(tmp_path)
+    monkeypatch.setattr(workflow, "Server", lambda _: NewServer())
+    monkeypatch.setattr(workflow, "find_access", lambda _: None)
+    monkeypatch.setattr(surroundings, "_is_open", lambda *_: False)
+    monkeypatch.setattr(surroundings, "_resolve", lambda host: {ADDRESS if host == "good.example.org" else host})
+
+    def run(*arguments):
+        before = shop.git("status", "--short", "--ignored")
+        done = stackd("launch", "--server", ADDRESS, *arguments)
+        assert shop.git("status", "--short", "--ignored") == before
+        assert "live-key" not in done.out + done.err
+        return done
+
+    return run
+
+
+def test_dry_run_shows_the_files_and_the_steps_with_the_source_last(launch):
+    done = launch("--dry-run", "-o", "json", *ANSWERS)
+    report = json.loads(done.out)
+    assert report["files"] == [".env.production.enc", "compose.stackd.yaml", ".dockerignore", ".gitignore", ".stackd.yaml"]
+    assert report["steps"][0].startswith("start the daemon")
+    assert report["steps"][-1].startswith("let the source shop")
+    assert {"+API_KEY=(encrypted)", "+WEB_PORT=80", "+!/.env.production.enc"} <= set(done.err.splitlines())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_values_may_come_from_a_windows_editor(launch, tmp_path, encoding):
+    (tmp_path / "live.env").write_text(PRODUCTION, encoding=encoding, newline="\r\n")
+    assert "+API_KEY=(encrypted)" in launch("--dry-run", *ANSWERS).out
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (ANSWERS[:4], "--env-file .env=FILE"),
+        ((*ANSWERS[:2], *ANSWERS[4:]), "--answer web.keep:/app=/app/www/uploads"),
+        ((*ANSWERS, "--answer", "web.restrat=no"), 'did you mean "web.restart"'),
+        ((*ANSWERS, "--domain", "good.example.org"), "settled: certificates\n"),
+        ((*ANSWERS, "--domain", "bad.example.org", "--acme-email", "a@example.org"), "settled: dns:bad.example.org\n"),
+        ((*ANSWERS, "--recovery-key", "key.txt"), "inside the repository"),
+    ],
+)
+def test_script_stops_before_any_change(launch, arguments, expected):
+    done = launch("--yes", *arguments)
+    assert done.code != 0
+    assert expected in done.err
+
+
+def test_taken_web_port_stops_the_launch(launch, monkeypatch):
+    monkeypatch.setattr(surroundings, "_is_open", lambda _, port: port == 443)
+    assert "settled: port:443" in launch("--yes", *ANSWERS).err
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [("labels: {a: $API_KEY}", "readable:API_KEY"), ("command: [run, $OTHER]", "OTHER"), ("pid: host", "web.access")],
+)
+def test_unsafe_compose_file_stops_the_launch(launch, shop, line, expected):
+    shop.commit({"compose.yaml": COMPOSE.replace("build: .", f"build: .\n    {line}")})
+    assert expected in launch("--yes", *ANSWERS).err
+
+
+def test_uncommitted_compose_file_stops_the_launch(launch, shop):
+    write(shop.path, {"compose.yaml": f"{COMPOSE}\n"})
+    assert "compose.yaml has changes" in launch("--yes", *ANSWERS).err
+
+
+def test_settings_of_an_import_are_continued_without_the_laptop_files(launch, stackd, shop):
+    shop.commit({"compose.dev.yaml": FILES["compose.override.yaml"]})
+    stackd("import", "repo", ".")
+    done = launch("--dry-run", *ANSWERS)
+    assert done.code == 0, done.err
+    assert "Found compose.yaml with" in done.out
+
+
+def test_existing_overlay_is_kept(launch, shop):
+    write(shop.path, {"compose.stackd.yaml": "services: {web: {restart: always}}\n"})
+    assert "+services: {web: {restart: always}}" in launch("--dry-run").out
+
+
+def test_commit_leaves_other_staged_files_alone(shop):
+    write(shop.path, {"mine": "", ".env.production.enc": ""})
+    shop.git("add", "mine")
+    Checkout(shop.path).commit([".env.production.enc"])
+    assert shop.git("show", "--name-only", "--format=") == ".env.production.enc"
