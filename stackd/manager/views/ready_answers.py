@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.slots.health import ConditionKind
-from stackd.engine.slots.ready_answers import answer_of, declared_path, ready_tasks
+from stackd.engine.slots.ready_answers import answer_of, ready_tasks
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.view import View
@@ -17,8 +17,8 @@ from stackd.manager.views.tasks import task_name
 
 def answer_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield one warning for each service with such a task."""
-    for service in filter(declared_path, view.services.values()):
-        if (problem := _first_problem(view, service, now)) is not None:
+    for service in view.services.values():
+        if service.settings.ready_path and (problem := _first_problem(view, service, now)) is not None:
             yield problem
 
 
