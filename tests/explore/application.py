@@ -19,7 +19,7 @@ LOAD_SECONDS = DEFAULT_MONITOR_SECONDS + 2
 APPLICATION_OPERATIONS = {
     *("good", "crash", "unreachable", "unpullable", "bad-migration", "git-revert", "rollback", "stack-rollback"),
     *("shared-crash", "database-change", "shared-change", "restart", "restart-stack", "scale-up", "scale-down"),
-    *("drain", "activate", "lose-node", "return-node", "kill-task", "new-leader", "stop", "start"),
+    *("drain", "activate", "lose-node", "return-node", "kill-task", "new-leader", "stop", "start", "erroring"),
 }
 """The operations that are tried on this shape."""
 

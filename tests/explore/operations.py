@@ -162,6 +162,7 @@ async def release(run, kind, port_change=0):
 for _kind in ("good", "crash", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
 operation("sick", lambda run: run.shape.has_check)(partial(release, kind="sick"))
+operation("erroring", lambda run: run.shape.declares_request)(partial(release, kind="erroring"))
 operation("unreachable", lambda run: run.shape.has_route)(partial(release, kind="unreachable"))
 # Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))

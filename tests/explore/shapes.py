@@ -109,6 +109,8 @@ class Shape:
     """The nodes probe each other, and `web` may not run on the entry node."""
     has_proxy: bool = False
     """`web` is an inner tier of an application."""
+    declares_request: bool = False
+    """`web` has `x-stackd.ready`."""
     has_canary: bool = False
     has_worker: bool = False
     shares_build: bool = False
@@ -200,6 +202,8 @@ class Shape:
         services = {"web": web}
         if self.has_route:
             web["x-stackd"]["route"] = {"host": "app.test", "port": 80 if release.has_wrong_port else build.port, "tls": "off"}
+        if self.declares_request:
+            web["x-stackd"]["ready"] = "/up" if self.has_route else {"path": "/up", "port": build.port}
         if self.has_data:
             web["volumes"] = [self.data_mount]
         if self.fills_node:
@@ -350,6 +354,15 @@ def _application():
     return Shape("application", replicas=1, is_usual=True, has_check=False, **parts, **expected)
 
 
+def _with_declared_request():
+    """Yield a routed service and an inner tier that have `x-stackd.ready`."""
+    usual = {"is_usual": True, "has_route": True, "has_check": False}
+    expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
+    operations = "erroring crash git-revert stack-rollback restart new-leader"
+    yield _small("ready", operations, declares_request=True, **usual, **expected)
+    yield replace(_application(), name="application.ready", declares_request=True)
+
+
 def _small(name, operations, **options):
     return Shape(name, triples=("good", *operations.split()), **({"replicas": 1} | options))
 
@@ -471,6 +484,7 @@ SHAPES = {
             names_commit=True,
         ),
         _application(),
+        *_with_declared_request(),
         Shape("paths", order="start-first", **_PROBED),
         Shape("paths-volume", has_volume=True, is_applied=True, **_PROBED),
     )

@@ -20,6 +20,7 @@ from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import RecordBuild, RecordBuildFailure, RemoveNode, UpdateNode
 from stackd.engine.state.builds import Build as BuildRow
 from stackd.engine.state.model import Service, Source
+from stackd.engine.state.ready_checks import ReadyAnswer
 from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.status import ListeningSocket, SourceStatus
@@ -178,6 +179,7 @@ class SimulatedWorld:
             "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
             "stackd.daemon.roles.sources.SourceDeployer": partial(SourceDeployer, off_loop=_call_directly),
             "stackd.agent.tasks.listener_wait.PAUSE_MIN_SECONDS": 0.5,
+            "stackd.agent.tasks.ready_probe.ask": self._answer,
             "asyncio.to_thread": _call_directly,
         }
         with ExitStack() as patches:
@@ -391,12 +393,17 @@ class SimulatedWorld:
         if is_broken:
             container.healthy_at += _NEVER * ("healthcheck" in self.program(role, build))
             self._loop.call_later(1, host.end, container, 137)
-        never_serves = is_broken or build.kind in ("crash", "unreachable")
+        never_serves = is_broken or build.kind in ("crash", "unreachable", "erroring")
         healthy_at = math.inf if never_serves else max(container.healthy_at, container.listens_at)
         process = Process(container.slot.partition("_")[0], role, build, self._hosts.index(host), healthy_at)
         process.slot, process.secret = self.slot_of(container), b"".join(container.secrets).decode()
         self._processes[container.task_id] = process
         self.listener("started", process)
+
+    async def _answer(self, controller, _handle, request, _addresses):
+        """Answer the request of `x-stackd.ready`. A process that doesn't serve visitors answers 500."""
+        is_serving = self._processes[controller._context.id].healthy_at <= self.now()
+        return ReadyAnswer(path=request.path, asked_at=request.asked_at, status=200 if is_serving else 500)
 
     def slot_of(self, container):
         return container.slot

@@ -8,7 +8,7 @@ from tests.explore.journal import SETTLED
 from tests.explore.shapes import STACK, WEB
 from tests.explore.world import KILLED, STOPPED
 
-CAUSES = {"crash": "non-zero exit (1)", "unreachable": "listens on 127.0.0.1"}
+CAUSES = {"crash": "non-zero exit (1)", "unreachable": "listens on 127.0.0.1", "erroring": "with status 500"}
 """The bad builds that never serve, and what a deployment says about each."""
 
 NEVER_START = ("unplaceable", "unpullable")
