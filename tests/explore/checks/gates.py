@@ -59,6 +59,8 @@ class Gates(Check):
         elif service.startswith(f"{STACK}_worker"):
             is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Rollbacks, automatic reverts and repairs")
             releases = self._admitted if is_undone else self._admitted[-1:]
+            if before and self.exempt(self.shape.line and not before.build.is_good, "Rollbacks, automatic reverts and"):
+                releases = self._ever_admitted
             allowed = [one.worker if service == f"{STACK}_{one.worker_name}" else None for one in releases]
             self.require((after and after.build) in allowed, "a service changes ahead of its gate", service)
 
