@@ -14,6 +14,7 @@ from stackd.agent.executor.image_cache import PRESSURE_UNUSED_SECONDS, UNUSED_SE
 from stackd.agent.executor.storage import measure_directory
 from stackd.base.errors import StackdError
 from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
+from stackd.images.reference import kept_name
 from tests.support.simulator.loop import run
 
 
@@ -74,3 +75,22 @@ def test_image_garbage_collection_waits_for_the_leaders_list_of_images_to_keep_a
         running.cancel()
 
     run(scenario())
+
+
+def test_local_images_are_protected_and_released_once_per_change_of_the_leaders_list() -> None:
+    protected = []
+
+    async def keep_only(ids: Set[str]) -> None:
+        protected.append(ids)
+
+    async def scenario() -> None:
+        collector = ImageCollector(FailingCache(), keep_only)
+        running = asyncio.create_task(collector.run(lambda: 50.0))
+        collector.retained = {"app:1", kept_name("sha256:5f3a")}
+        await asyncio.sleep(300)
+        collector.retained = {"app:1"}
+        await asyncio.sleep(300)
+        running.cancel()
+
+    run(scenario())
+    assert protected == [{"sha256:5f3a"}, set()]

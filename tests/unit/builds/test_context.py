@@ -130,3 +130,10 @@ def test_a_file_without_its_content_is_refused_unless_docker_ignores_it(tmp_path
 def test_a_missing_context_or_dockerfile_is_named(tmp_path, context, dockerfile):
     with pytest.raises(StackdError, match=f'"{context or dockerfile}" is no'):
         write(tmp_path, {"Dockerfile": "FROM a"}, context, dockerfile)
+
+
+def test_a_file_whose_name_is_not_utf8_is_refused(tmp_path):
+    name = "café".encode("latin-1").decode(errors="surrogateescape")
+
+    with pytest.raises(StackdError, match="has a name that is not UTF-8"):
+        write(tmp_path, {"Dockerfile": "FROM a", name: "menu"})

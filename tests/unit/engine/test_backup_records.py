@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
@@ -16,6 +17,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateNode,
 )
+from stackd.engine.state.data_history import data_history
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, Availability
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, RestartCondition, RestartPolicy
@@ -146,3 +148,13 @@ def test_task_pinned_to_a_down_node_suggests_restoring_the_backup() -> None:
     cluster.rounds(50, SECOND)
     errors = [cluster.view.status_of(task.id).error for task in cluster.live()]
     assert any("restore its backup: `stackd volume restore shop_data --to NODE`, or start without" in text for text in errors)
+
+
+@pytest.mark.parametrize("is_borrowed", [True, False])
+def test_restore_of_another_clusters_snapshot_begins_a_trial_in_a_cluster_without_backups(is_borrowed: bool) -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
+    cluster.submit(RecordRestore(name="data", node="node1", backup=backup, is_borrowed=is_borrowed, principal=SYSTEM))
+    history = data_history(cluster.view)
+    assert (history.is_trial, "data" in history.borrowed) == (is_borrowed, is_borrowed)

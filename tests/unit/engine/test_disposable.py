@@ -228,3 +228,13 @@ def test_the_reference_lists_exactly_the_disposable_paths():
     page = (Path(__file__).parents[3] / "docs/reference/volumes.md").read_text()
     section = page.partition("## Logs and caches")[2].partition("\n## ")[0]
     assert set(re.findall(r"`(/[^`]+)`", section)) == LOG_AND_CACHE_TARGETS
+
+
+@pytest.mark.parametrize("mount", [NAMED_CACHE, SLOT_CACHE], ids=["named", "slot"])
+def test_replica_that_moves_no_longer_holds_the_cache_that_it_leaves(mount):
+    cluster = DataCluster(2).start(mount, settings(**EMPTY))
+    home = running_on(cluster)
+    cluster.drain(number_of(home))
+    cluster.until(lambda: set(cluster.nodes_in_use()) - {home})
+    (target,) = set(cluster.nodes_in_use()) - {home}
+    assert {copy.node_id: bool(copy.holders) for copy in cluster.view.volumes.values()} == {home: False, target: True}

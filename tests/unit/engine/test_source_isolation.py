@@ -249,3 +249,9 @@ def test_source_cannot_give_a_service_the_full_name_of_another_sources_service(c
     assert deploy_shop("b") == ""
     cluster.submit(UpdateCluster(principal=TEST_USER, disallow=EVERYTHING))
     assert deploy_shop("b", "v2") == ""
+
+
+@pytest.mark.parametrize(("held", "wanted"), [("db-", "db-eu-"), ("db-eu-", "db-")])
+def test_volume_templates_of_two_sources_conflict_if_either_prefix_extends_the_other(cluster, held, wanted):
+    assert code(push(cluster, "a", "shop", a_task(held + "{{.Node.Hostname}}"))) == ""
+    assert code(push(cluster, "b", "blog", a_task(wanted + "{{.Node.Hostname}}"))) == "policy.volume"

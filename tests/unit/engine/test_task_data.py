@@ -10,6 +10,7 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.reported_data import assumed_data
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.node_features import SPEC_FEATURES
+from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
@@ -308,3 +309,19 @@ def test_a_pause_is_listed_even_if_the_released_data_has_no_schedule_itself(moun
     cluster.lose_home()
     cluster.submit(ReleaseVolume(name=name, principal=SYSTEM))
     assert list(paused_schedules(cluster.view)) == [name]
+
+
+def test_confirming_a_volume_that_was_created_empty_changes_nothing_else_about_it():
+    cluster = DataCluster()
+    cluster.lacking = ("shop_data",)
+    cluster.run(a_database(), ignored_keys=(StackKeys(stack="shop", external_volumes=("shop_data",)),))
+    cluster.settle()
+    (before,) = cluster.view.volumes.values()
+    cluster.release(to="node1")
+    assert list(cluster.view.volumes.values()) == [replace(before, started_empty=False)]
+
+
+@pytest.mark.parametrize(("field", "is_data"), [("{{.Task.Slot}}", True), ("{{.Task.ID}}", False), ("{{.Task.Name}}", False)])
+def test_a_folder_that_each_task_gets_anew_is_not_data(field, is_data):
+    spec = a_database("v1", replace(FOLDER, source=f"/srv/{field}"), **COMPOSE)
+    assert bool(writable_folders(spec)) == is_data

@@ -45,3 +45,11 @@ def test_outdated_raft_node_stops_without_storing_the_switch_to_a_data_format_it
     host.restart()
     assert host.node.last.index == 0
     assert host.node.membership.feature_level == 1
+
+
+def test_raft_node_that_has_failed_drops_its_peers() -> None:
+    host = a_follower(feature_level=1)
+    assert host.wanted == {"a", "c"}
+    host.events.append(goes_to_level_2())
+    host.tick()
+    assert host.wanted == set()

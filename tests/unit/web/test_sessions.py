@@ -136,3 +136,13 @@ def test_session_cookie_over_https_is_secure_and_host_only(clock: Clock) -> None
     assert cookie.startswith("__Host-stackd=")
     assert "Path=/; HttpOnly; SameSite=Strict; Max-Age=3600; Secure" in cookie
     signin.authenticate(request_head("https://10.0.0.1:2380", cookie=cookie.partition(";")[0]), "page")
+
+
+def test_action_from_one_address_of_the_dashboard_is_rejected_at_another(clock: Clock) -> None:
+    other = "http://dashboard.test:8080"
+    signin = SessionStore(DashboardAddress(origins=lambda: (HERE, other), sign_in_hint="ask for one"), clock)
+    cookie = cookie_of(signin)
+    csrf = signin.authenticate(request_head(cookie=cookie), signin.base_path).csrf
+    signin.authenticate_change(request_head(cookie=cookie, x_stackd_csrf=csrf), signin.base_path)
+    with pytest.raises(HttpError, match="cross-origin request"):
+        signin.authenticate_change(request_head(cookie=cookie, x_stackd_csrf=csrf, origin=other), signin.base_path)

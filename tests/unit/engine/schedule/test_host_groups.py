@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from stackd.engine.state.failures import FAILURE_THRESHOLD
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
@@ -161,3 +162,12 @@ def test_drains_and_plans_name_the_data_that_a_move_leaves_behind(cluster, spec,
     assert not list(placement_warnings(before.view, cluster.view, {"shop"}))
     deploy(cluster, replace(spec, placement=on("node.id == node2")))
     assert [one.message for one in placement_warnings(before.view, cluster.view, {"shop"})] == [line]
+
+
+def test_member_that_keeps_crashing_stays_with_its_group(cluster):
+    home, _ = deploy(cluster, bridged(), bridged())
+    for _ in range(FAILURE_THRESHOLD + 1):
+        (task,) = cluster.running("shop_s1")
+        cluster.report(task, TaskState.FAILED, exit_code=1, at=cluster.now)
+        cluster.until(lambda: cluster.running("shop_s1"))
+        assert [task.node_id for task in cluster.running("shop_s1")] == [home]

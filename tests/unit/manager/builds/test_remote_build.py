@@ -216,3 +216,13 @@ def test_only_the_most_recently_used_contexts_are_kept(tmp_path):
         os.utime(folders[-1], (number, number))
 
     assert [folder.exists() for folder in folders] == [False, False, *[True] * upkeep.KEPT_FOLDERS]
+
+
+def test_an_ordinary_build_uses_the_cache_and_the_base_images_that_are_present(bench):
+    async def main():
+        async with bench() as node:
+            await node.remote("a", "true").run()
+            (call,) = node.calls("build")
+            assert {"--no-cache", "--pull"}.isdisjoint(call.split())
+
+    asyncio.run(main())

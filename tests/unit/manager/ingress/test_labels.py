@@ -289,3 +289,11 @@ def test_caddy_upstream_may_name_the_service_itself(upstream: str, status: int, 
 @pytest.mark.parametrize("label", ["caddy.import=auth", "caddy.authorize=with policy", "caddy.tls.client_auth.mode=require"])
 def test_caddy_site_with_an_unknown_directive_answers_503(label: str) -> None:
     assert routes_from(CADDY + label)["a.test"].status == 503
+
+
+@pytest.mark.parametrize("has_cells", [True, False], ids=["current node", "older node"])
+@pytest.mark.parametrize(("entry_point", "served"), [("lan", ["a.test", "a.test/api"]), ("websecure", ["a.test"])])
+def test_priority_counts_only_between_routers_that_share_an_entry_point(entry_point, served, has_cells):
+    web = labelled(f"{WEB}~routers.web.priority=1000\n~routers.web.entrypoints={entry_point}")
+    api = labelled(f"{WEB}~routers.web.rule=Host(`a.test`) && PathPrefix(`/api`)\n~routers.web.entrypoints=websecure")
+    assert list(RoutedCluster(has_cells=has_cells).deploy(web=web, api=api)) == served

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 import pytest
@@ -233,3 +234,20 @@ def test_comment_that_is_too_long_for_a_forge_counts_the_lines_that_it_leaves_ou
     shown = text.count("environment.NAME_")
     assert len(text) < 65_536
     assert f"and {len(lines) - shown} more lines" in text
+
+
+def test_controller_plans_an_open_pull_request_by_itself() -> None:
+    async def story(manager) -> None:
+        credentials = seal_credentials(Credentials(token=TOKEN), "main", manager.key)
+        source = await PlannedSource(manager).add(f"{forge.address}/acme/old.git", credentials=credentials)
+        await source.push({".stackd.yaml": "{pull_requests: {plan: status}, commit_status: {forge: github}}", "a.yaml": app()})
+        commit = await source.branch("refs/heads/change", {"a.yaml": app("app:2")})
+        forge.open(3, "change", commit)
+        plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), source.planner, lambda *_: None, at_once)
+        running = asyncio.create_task(plans.controller.run())
+        await asyncio.sleep(10)
+        running.cancel()
+        assert forge.statuses[commit]["state"] == "success"
+
+    with forge_server("github") as forge:
+        play(story)

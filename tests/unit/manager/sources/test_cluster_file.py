@@ -20,6 +20,7 @@ from stackd.engine.state.values import Role, UserRole
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
+from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.security.tokens import JoinSecrets
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, entries_in
 from stackd.spec.cluster_file.schema import cluster_schema_text
@@ -373,3 +374,13 @@ def test_quotes_in_the_variables_of_a_backup_target_are_kept_with_a_warning():
 
     exported = play_managed(story)
     assert play_managed(rebuilt) == f'AWS_ACCESS_KEY_ID=a$b\nAWS_SECRET_ACCESS_KEY="{WORD}"'
+
+
+def test_drift_names_the_command_that_undoes_it():
+    async def story(cluster):
+        await cluster.declare(EVERYTHING, FILES)
+        await cluster.run(inputs.UpdateCluster, history_limit=9)
+        hints = {problem.subject: problem.next for problem in cluster_file_problems(cluster.view)}
+        assert "`stackd sync cluster` undoes it" in hints["settings.history"]
+
+    play_managed(story)

@@ -11,10 +11,11 @@ from stackd.api.control.service import STATUS
 from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest, HotfixRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import RemoveSource, ReportStackProblem, ScaleService, SetStopped
+from stackd.base.time import HOUR, MINUTE
+from stackd.engine.admit.inputs import RemoveSource, RemoveStack, ReportStackProblem, ScaleService, SetStopped
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.manager.sources.hotfixes import HotfixHandlers
+from stackd.manager.sources.promotion import PromotedCommits
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
@@ -261,3 +262,19 @@ def test_changing_the_setting_frees_a_blocked_stack_and_never_promotes_a_failed_
         assert not teams.manager.view.candidates
 
     with_teams(story, ENVIRONMENTS)
+
+
+def test_sync_loop_is_woken_when_a_stack_that_waits_without_a_new_commit_recovers_on_staging():
+    async def story(teams):
+        writer, on_staging = teams.manager.writer, ("blog-staging_web",)
+        await writer.execute(SetStopped(services=on_staging, principal=ANN.principal, stopped=True))
+        await writer.execute(RemoveStack(name="blog", principal=ANN.principal, override=True))
+        await asyncio.sleep(15)
+        await teams.production.sync(force=True)
+        assert set(await teams.waits()) == {"blog"}
+        commits = PromotedCommits("production", teams.production, writer, HOUR)
+        await commits.snapshot()
+        await writer.execute(SetStopped(services=on_staging, principal=ANN.principal, stopped=False))
+        await asyncio.wait_for(commits.changed(), PASSED)
+
+    with_teams(story)

@@ -273,3 +273,15 @@ def test_rollback_is_not_offered_for_a_release_that_will_return_by_itself(tell, 
         assert ("stackd rollback shop" in status) == offers_rollback
 
     tell(story)
+
+
+def test_anonymous_volume_of_a_service_that_stays_does_not_hold_back_one_with_a_tmpfs(tell):
+    top = LINE | {"dialect": "compose"}
+    anonymous, scratch = {"volumes": ["/srv"]}, {"volumes": [{"type": "tmpfs", "target": "/tmp"}]}
+
+    async def story(team):
+        await team.push(shop=stack(top, web="app:1", worker=("app:1", scratch), db=("db:1", anonymous)))
+        await release(team, stack(top, web=("bad", PUBLISHED), worker=("app:2", scratch), db=("db:2", anonymous)), 6)
+        assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:2"}
+
+    tell(story)

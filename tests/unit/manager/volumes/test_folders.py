@@ -84,3 +84,13 @@ def test_a_link_is_a_problem_before_the_first_backup_and_not_after_its_stack():
     cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
     cluster.settle()
     assert not hints()
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_refused"), [("hold: stop, before: sync", True), ("hold: stop", False), ("before: sync", False)]
+)
+def test_a_backup_cannot_both_stop_a_task_and_run_a_command_in_it(keys, is_refused):
+    backup = f"backup: {{schedule: '@daily', folders: [/data], {keys}}}"
+    text = f"services: {{db: {{image: a, volumes: ['/srv/db:/data'], x-stackd: {{{backup}}}}}}}"
+    problems = StackReader({}).read(text_tree({"shop.yaml": text}), "ops").snapshot("one").problems
+    assert any(problem.code == "spec.backup.hold" for problem in problems) == is_refused

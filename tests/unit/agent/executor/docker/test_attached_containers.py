@@ -11,10 +11,11 @@ import pytest
 
 from stackd.agent.executor.docker import attached_containers
 from stackd.agent.executor.docker.attached_containers import AttachedContainers, attach_refusal
-from stackd.agent.executor.docker.engine.container_config import TASK_LABEL
+from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, FileMount
 from stackd.agent.executor.docker.engine.records import ContainerEvent, parse_container
 from stackd.agent.executor.docker.network.attachments import check_subnets
 from stackd.agent.executor.docker.network.etc_files import override_resolv_conf, restore_resolv_conf
+from stackd.agent.executor.docker.overlay_json import MODE_LABEL, for_engine
 from stackd.base.errors import NotFound, Refused, TaskFault
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.time import Instant
@@ -207,3 +208,18 @@ def test_standalone_container_on_an_overlay_keeps_dockers_embedded_dns_as_its_up
     container = parse_container(inspected() | {"ResolvConfPath": str(file)})
     assert override_resolv_conf(container, tmp_path / "kept") == ("127.0.0.11",)
     assert file.read_text() == "nameserver 127.0.0.11\noptions ndots:0\n"
+
+
+@pytest.mark.parametrize(
+    ("asked", "has_egress", "mode", "label"),
+    [
+        ("", True, "default", None),
+        ("lan", True, "lan", None),
+        ("back", True, "bridge", "back"),
+        ("back", False, "none", "back"),
+    ],
+)
+def test_network_mode_is_replaced_only_if_it_names_a_cluster_network(asked, has_egress, mode, label):
+    body = {"Cmd": ["serve"], "HostConfig": {"NetworkMode": asked}}
+    sent = for_engine(body, {"back"}, FileMount("/state/gate", "/gate"), {}, has_egress=has_egress)
+    assert (sent["HostConfig"]["NetworkMode"], sent["Labels"].get(MODE_LABEL)) == (mode, label)

@@ -242,3 +242,23 @@ def test_image_runs_natively_or_with_an_emulator(tmp_path):
         check_image_platform("shop", Platform("linux", "arm64"), "x86_64", tmp_path)
     (tmp_path / "qemu-aarch64").touch()
     check_image_platform("shop", Platform("linux", "arm64"), "x86_64", tmp_path)
+
+
+def test_registry_ca_certificate_of_a_build_is_trusted_only_during_the_build(tmp_path: Path) -> None:
+    logins = DockerLogins("1234", tmp_path)
+    logins.replace_all((RegistryLogin(registry="a.test", authority="A"),))
+    with logins.also_trusting((RegistryLogin(registry="b.test", authority="B"),)):
+        assert {path.read_text() for path in tmp_path.glob("*/*")} == {"A", "B"}
+    assert {path.read_text() for path in tmp_path.glob("*/*")} == {"A"}
+
+
+def test_task_that_is_stopped_before_its_image_is_pulled_has_no_exit_status(engine: FakeEngine, tmp_path: Path) -> None:
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            assert await executor.controller(a_context(image=IMAGE)).stop() is None
+        finally:
+            await executor.close()
+
+    asyncio.run(main())

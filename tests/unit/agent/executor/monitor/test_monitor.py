@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import socket
@@ -13,12 +14,17 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor import monitor
+from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
 from stackd.agent.executor.monitor.log_file import LogFile
 from stackd.agent.executor.monitor.rootfs import build, users
 from stackd.agent.executor.monitor.rootfs.mountinfo import MountInfo
+from stackd.agent.executor.process import executor
 from stackd.agent.executor.task_dir import TaskDirectory
-from stackd.base.time import Instant
+from stackd.base.errors import TaskFault
+from stackd.base.time import SECOND, Instant
+from stackd.spec.stack import Healthcheck
+from tests.support.hosts.process_host import SECONDS, a_task, drive
 
 HEAVY = (
     "typing",
@@ -254,3 +260,31 @@ def test_standby_dns_server_tolerates_a_daemon_that_disconnects_while_taking_ove
     monitor.names.borrow(ours)
     monitor.handlers[ours.fileno()]()
     assert monitor.handlers == {}
+
+
+@pytest.fixture
+def without_isolation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run tasks as plain processes, even if the tests run as root."""
+    monkeypatch.setattr(executor, "may_isolate", lambda: False)
+
+
+@pytest.mark.usefixtures("without_isolation")
+def test_result_of_a_health_check_reaches_the_daemon(tmp_path: Path) -> None:
+    async def script(bench) -> None:
+        check = Healthcheck(test=("CMD-SHELL", "echo no database; exit 1"), interval_ns=SECOND // 100, retries=1)
+        with pytest.raises(TaskExitedError, match=r"unhealthy container: .*no database"):
+            await asyncio.wait_for(bench.running(a_task("sleep", "100", healthcheck=check)), SECONDS)
+
+    drive(tmp_path, script)
+
+
+@pytest.mark.usefixtures("without_isolation")
+def test_reason_why_a_program_cannot_start_reaches_the_daemon(tmp_path: Path) -> None:
+    async def script(bench) -> None:
+        task = bench.controller(a_task("/no/such/program"))
+        await task.prepare()
+        with pytest.raises(TaskFault) as fault:
+            await task.start()
+        assert fault.value.message == 'exec: "/no/such/program": no such file or directory'
+
+    drive(tmp_path, script)

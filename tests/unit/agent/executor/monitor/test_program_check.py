@@ -37,3 +37,7 @@ FILES = {
 def test_only_a_program_that_is_sure_not_to_start_has_a_problem(program, search_path, problem):
     mounts = ["/data/", "/entry.sh"]
     assert find_program_problem(program, search_path, "/app", mounts, lambda path: FILES.get(path, MISSING)) == problem
+
+
+def test_relative_program_is_found_from_the_root_without_a_working_directory():
+    assert find_program_problem("app/start", "", "", [], lambda path: FILES.get(path, MISSING)) == ""

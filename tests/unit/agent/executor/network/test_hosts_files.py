@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stackd.agent.executor.network.hosts_files import HostsEntry, HostsFiles
+import pytest
+
+from stackd.agent.executor.network.hosts_files import HostsEntry, HostsFiles, host_resolv_conf
 from stackd.base.ids import TaskId
 
 
@@ -29,3 +31,10 @@ def test_hosts_files_use_overlay_addresses_and_fall_back_to_bridge_addresses(tmp
         "10.213.0.3\tweb tasks.web",
         "10.213.0.4\told tasks.old",
     ]
+
+
+@pytest.mark.parametrize("loopback", ["127.0.0.53", "::1"])
+def test_loopback_nameserver_of_either_family_is_left_out_where_it_is_unreachable(tmp_path, loopback):
+    path = tmp_path / "resolv.conf"
+    path.write_text(f"nameserver {loopback}\nnameserver 2001:db8::1\n")
+    assert host_resolv_conf(reachable=False, path=path, upstream_path=tmp_path / "missing") == "nameserver 2001:db8::1\n"

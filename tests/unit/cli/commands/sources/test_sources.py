@@ -279,3 +279,10 @@ def test_sending_test_notifications_for_a_git_source_exits_with_1_if_one_fails(s
     ended = stackd("source", "notify", "main")
     assert ended.code == 1
     assert ended.out == 'TARGET   RESULT\nchat     told\npager    there is no secret "pager" (make one)\n'
+
+
+def test_source_update_with_no_after_also_clears_the_waiting_time(stackd: CliRunner) -> None:
+    with_sources(stackd, a_source())
+    stackd.control.handlers[PUT_SOURCE] = lambda _: a_source()
+    assert stackd("source", "update", "main", "--detach", "--no-after").code == 0
+    assert PutSourceRequest(name="main", after="", after_time_ns=0) in stackd.control.requests
