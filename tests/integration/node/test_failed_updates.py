@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.support.builders.stack_files import workers
 from tests.support.hosts.node import RunningNode
+
+pytestmark = pytest.mark.usefixtures("shared_nodes")
 
 
 def _deploy(node: RunningNode, update: str) -> Path:

@@ -6,13 +6,19 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
+
 from stackd.api.views import TaskView
 from tests.support.builders.stack_files import wait_for_signal_handlers, workers
 from tests.support.hosts.node import RunningNode
 
+pytestmark = pytest.mark.usefixtures("shared_nodes")
+
 
 def _deployed(node: RunningNode) -> list[TaskView]:
-    node.write("work.yaml", workers(replicas=2))
+    file = node.home / "work.yaml"
+    file.write_text(workers(replicas=2))
+    assert node.cli("apply", "-f", file, "--detach").code == 0
     node.converged("work_job")
     return wait_for_signal_handlers(node)
 
