@@ -272,6 +272,9 @@ class Run:
                 if any(command.exit_code for command in self.commands):  # a failed update needs a minute to recover
                     period = max(period, 60)
                 until = max(until, process.healthy_at + period + REPORT_SECONDS)
+        if self.shape.monitor + REPORT_SECONDS > QUIET_SECONDS:  # a moved task is still monitored after the quiet time
+            starts = (process.healthy_at for process in self.serving() if process.build.is_good)
+            until = max(until, max(starts, default=0) + self.shape.monitor + REPORT_SECONDS)
         return until
 
     def _restarts_end_at(self):
