@@ -12,7 +12,7 @@ from stackd.spec.stack import PublishMode
 
 def proxy_port_warnings(after: View, services: Iterable[str]) -> Iterator[WarningView]:
     """Yield a warning for each such port of the named services. A service with a route will need an entry node in any case."""
-    entries = {node.id: ingress_ports(node) or () for node in after.ingress_nodes()}
+    entries = {node.id: ports for node in after.ingress_nodes() if (ports := ingress_ports(node))}
     for service in filter(None, map(after.service_named, services)):
         row = after.specs.get(service.submitted.spec)
         if row is None or service.removing:

@@ -30,6 +30,7 @@ def test_plan_names_the_port_that_the_proxy_needs(entry, keys, clashes):
             RaiseLevel(level=FEATURE_LEVEL), UpdateNode(id=NODE, labels=((ENTRY_LABEL, entry),), principal=SYSTEM)
         )
         plan = await manager.plan(stack.spec)
+        assert not plan.refused
         assert any("omit: {ports: [8000]}" in warning.hint for warning in plan.warnings) == clashes
 
     play(story)
