@@ -71,10 +71,16 @@ def _candidates(application: Application, *, needs_route: bool) -> list[Service]
     return sorted(listening + published or built or services, key=lambda service: not service.is_proxy)
 
 
-def _rank(application: Application, service: Service) -> tuple[bool, bool, int]:
-    """Sort the likeliest main service first: by its name, its port, and its place in the file."""
+def _rank(application: Application, service: Service) -> tuple[bool, bool, bool, int]:
+    """Sort the likeliest main service first: by its name, its code, its port, and its place in the file."""
     position = application.loaded.sources.position(service.document.path)
-    return not words(service.name) & _FRONT_NAMES, _http_port(service) not in _USUAL_PORTS, position.line if position else 0
+    has_usual_port = _http_port(service) in _USUAL_PORTS
+    return (
+        not words(service.name) & _FRONT_NAMES,
+        not service.image.inputs,
+        not has_usual_port,
+        position.line if position else 0,
+    )
 
 
 def _ask_for_route(service: Service, findings: Findings, *, is_required: bool) -> None:

@@ -71,8 +71,9 @@ def test_route_replaces_its_port_and_only_the_database_is_closed():
 
 
 def test_main_service_is_asked_for_first():
-    launch = Launch({"cable": WEB | {"ports": ["28080:28080"]}, "shop": WEB})
-    assert launch.blocking == ["shop.host"]
+    tool = WEB | {"build": "tool"}
+    launch = Launch({"mail": tool, "cable": WEB | {"ports": ["28080:28080"]}, "shop": WEB}, {"tool/Dockerfile": "FROM node"})
+    assert launch.blocking[0] == "shop.host"
 
 
 def test_later_volume_port_and_service_reach_production():
