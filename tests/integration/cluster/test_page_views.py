@@ -91,7 +91,7 @@ def test_release_that_answers_with_errors_converges_with_a_warning(site):
     path = Path(site.file("one", has_nginx=True))
     path.write_text(path.read_text().replace("proxy_pass http://web:8000", "return 500"))
     with visitor(site.view):
-        site.cluster.eventually(lambda: re.search(r'"2xx": [1-9]', site.run("route", "ls", "-o", "json")), "it is counted")
+        site.cluster.eventually(lambda: site.node.status().names[0].traffic.responses["2xx"], "good answers are counted")
         output = site.run("apply", "-f", str(path))
     assert f"{HOST} answers with server errors since release 2" in output
     assert "`x-stackd.ready`" in output
