@@ -2,11 +2,15 @@
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.traffic import takes_traffic
 from stackd.manager.networks.endpoints import memberships
 from stackd.manager.networks.node_updates import NetworkDirectory
+from stackd.net.desired_state import NetworkService
+from stackd.net.overlay.load_balancer import chosen_members
 from tests.explore.application_stack import DATABASE_PORT, PROXY_PORT
 from tests.explore.operations import NO_TIMEOUT, accepted, commit, operation
 from tests.explore.shapes import DEFAULT_MONITOR_SECONDS, STACK, Build
@@ -56,10 +60,13 @@ class ApplicationWorld(SimulatedWorld):
         service = view.service_named(f"{STACK}_{role}")
         endpoint = view.endpoints.get(service.id)
         waits = any(self._networks.services(address.network)[service.id].waits for address in endpoint.virtual)
-        tasks = view.tasks_of_service(service.id)
-        balanced = [task for task in tasks if takes_traffic(view, task)]
-        standbys = [task for task in tasks if any(member.is_standby for member in memberships(view, task).values())]
-        return VirtualIp([self._processes[task.id] for task in balanced or standbys], waits)
+        members = {
+            task.id: replace(member, balanced=takes_traffic(view, task))
+            for task in view.tasks_of_service(service.id)
+            for member in memberships(view, task).values()
+        }
+        chosen = chosen_members(NetworkService(id=service.id, name=role, stack=STACK, members=tuple(members.values())))
+        return VirtualIp([self._processes[member.task_id] for member in chosen], waits)
 
     def program(self, role, build):
         return {"image": f"{role}:{build}"}

@@ -215,6 +215,7 @@ class SimulatedWorld:
             planner=self._planner,
         ).handlers
         self._killed = asyncio.get_running_loop().create_future()
+        self.routed_view = writer.view
         self._routes = RouteTable(writer.view, key.open_blob)
         writer.listen(lambda changes: self._on_entry(writer, changes))
         if self._shape.is_built:
@@ -315,16 +316,16 @@ class SimulatedWorld:
                 self._commit_statuses[status.commit] = "converged" if status.outcome is Outcome.DONE else str(status.outcome)
         return self._commit_statuses
 
-    def _told_routes(self):
+    def told_routes(self):
         return [route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites]
 
     def holds_requests(self):
         """Return True if the proxies are told to let requests wait."""
-        return bool(routes := self._told_routes()) and all(route.waits for route in routes)
+        return bool(routes := self.told_routes()) and all(route.waits for route in routes)
 
     def backends(self):
         """Return the processes to which the proxies are told to send requests, each with the port, by task."""
-        routes = self._told_routes()
+        routes = self.told_routes()
         return {
             one.task: (self._processes[one.task], (one.listener or route).port) for route in routes for one in route.servers
         }

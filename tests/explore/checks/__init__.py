@@ -12,6 +12,7 @@ from tests.explore.checks.health import Health
 from tests.explore.checks.hints import Hints
 from tests.explore.checks.holds import Holds, Retries
 from tests.explore.checks.migrations import Migrations
+from tests.explore.checks.pages import Pages
 from tests.explore.checks.paths import Paths
 from tests.explore.checks.quorum import Quorum
 from tests.explore.checks.rebuilds import Rebuilds
@@ -36,6 +37,7 @@ CHECKS = (
     Previews,
     Stops,
     Requests,
+    Pages,
     Applications,
     Quorum,
     Paths,

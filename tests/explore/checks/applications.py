@@ -49,6 +49,9 @@ class Applications(Check):
         for tier in TIERS if self._is_covered else ():
             backends, waits = self._hop(tier)
             silent = [process for process in backends if process.healthy_at > now or process.exit_code is not None]
+            if tier == "web":
+                builds = {(process.slot, process.build) for process in backends}
+                self.require(len(builds) == len(dict(builds)), "a tier's replica serves two versions", *backends)
             since = self._waiting_since.pop(tier, now)
             self.require(now - since < WAIT_SECONDS, "connections to a tier wait for too long", tier)
             if silent or not backends:

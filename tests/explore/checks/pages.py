@@ -1,0 +1,53 @@
+"""Guarantee 11 for page views: a replica serves pages of one build, and every task that serves a page leads to its assets.
+
+The builds are those of the processes that the proxies choose, given what the leader has told them.
+"""
+
+from itertools import combinations
+
+from stackd.ingress.versions import first_choices, second_choices
+from tests.explore.checks.check import Check
+
+
+class Pages(Check):
+    guarantee = 11
+
+    @staticmethod
+    def applies_to(shape):
+        return shape.has_route
+
+    def routes_changed(self):
+        processes = {task: process for task, (process, _) in self.world.backends().items()}
+        if len({process.build for process in processes.values()}) > 1:
+            for route in self.world.told_routes():
+                self._check_switch(route.servers, processes)
+                self._check_assets(route.servers, processes)
+
+    def _check_switch(self, tasks, processes):
+        chosen = [choice.task for choice in first_choices(tasks)] or tasks
+        switches = self.exempt(self.shape.line, "which the `defaults` line sets", "reference/routes.md")
+        for pair in combinations(chosen, 2):
+            first, second = (processes[task.task] for task in pair)
+            if switches and first.slot == second.slot and first.build != second.build:
+                may_share = self.exempt(
+                    any(task.is_canary or task.is_failing or self._record(task).failures for task in pair),
+                    "The two share the traffic if the new task is a canary, is unhealthy, follows a crash",
+                    "reference/routes.md",
+                )
+                self.require(may_share, "a replica serves pages of two versions", first, second)
+
+    def _record(self, backend):
+        return self.world.routed_view.tasks.get(backend.task)
+
+    def _check_assets(self, tasks, processes):
+        partners = second_choices(tasks)
+        healthy = self.exempt(
+            {processes[task.task].build for task in tasks if not task.is_failing},
+            "a healthy task of the other version",
+            "reference/routes.md",
+        )
+        versions = {self._record(task).spec for task in tasks}
+        has_three = self.exempt(len(versions) > 2, "all but the newest count as one", "reference/routes.md")
+        for task in tasks:
+            asked = {processes[tried.task].build for tried in (task, partners.get(task, task))}
+            self.require(has_three or healthy <= asked, "a page may miss its assets", processes[task.task])
