@@ -6,7 +6,6 @@ make corpus CORPUS=FOLDER
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
+from tests.corpus.corpus_support import folders, show
 from tests.support.stack_files.official_client import (
     DELIBERATE,
     ENVIRONMENT,
@@ -30,9 +30,6 @@ from tests.support.stack_files.official_client import (
     our_config,
     read_yaml,
 )
-
-DEFAULT_CORPUS = Path(__file__).parents[2].parent / "shared" / "corpus" / "dev"
-CORPUS = Path(os.environ.get("CORPUS") or DEFAULT_CORPUS)
 
 CODES = {
     "bad-version-type": {"spec.type", "spec.version.unsupported"},
@@ -85,10 +82,6 @@ STRUCTURAL_CODES = frozenset({"spec.key.unknown", "spec.key.unsupported", "spec.
 """Error codes that a JSON schema can detect. The others depend on units, other sections, or a short syntax."""
 
 
-def folders() -> list[Path]:
-    return sorted(path.parent for path in CORPUS.glob("*/stack.yml"))
-
-
 def compare(kind: str, ours: Callable[[Path], LoadResult], accepted: str, refused: str) -> Comparison:
     """Compare stackd's result with the Docker CLI's recorded `kind` result (`config` or `deploy`) for every corpus entry."""
     comparison = Comparison()
@@ -127,15 +120,6 @@ def _refusal(folder: Path, refused: str, kind: str, answer: LoadResult) -> list[
     if expected is None:  # unknown error class: both reject the file, and the reasons need a manual comparison
         return []
     return [] if answer.codes & expected or any(part in text for part in NEWER) else [text, *answer.messages]
-
-
-def show(title: str, comparison: Comparison) -> None:
-    agreed, newer, refused = len(comparison.agreed), len(comparison.newer), len(comparison.refused_by_both)
-    print(f"\n{title}: {agreed} agree, {refused} are refused by both, {newer} only the newer specification allows,", end=" ")
-    print(f"{len(comparison.differing)} differ")
-    for name, lines in comparison.differing.items():
-        print(f"  {name}")
-        print("\n".join(f"    {line}" for line in lines))
 
 
 def test_config_output_matches_docker_cli_for_every_corpus_file() -> None:

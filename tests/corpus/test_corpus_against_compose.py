@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import SpecErrors
-from tests.corpus.test_corpus import folders, show
+from tests.corpus.corpus_support import folders, show
 from tests.support.stack_files.compose_cli import compose_differences
 from tests.support.stack_files.official_client import Comparison
 

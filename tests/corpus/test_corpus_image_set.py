@@ -11,7 +11,7 @@ from stackd.base.errors import StackdError
 from stackd.cli.image_edit.edit import ImageRequest, prepare_edit, write_files
 from stackd.cli.image_edit.stacks import load_stacks
 from stackd.images.reference import split_version
-from tests.corpus.test_corpus import folders
+from tests.corpus.corpus_support import folders
 
 
 def as_windows(data):

@@ -22,7 +22,7 @@ from stackd.base.time import MILLISECOND, Duration
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.stack import Mount, MountType, Placement, Resources, ServiceSpec, StackSpec, UpdateConfig
-from tests.corpus.test_corpus import folders
+from tests.corpus.corpus_support import folders
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.node import RunningNode, http, running_node
 from tests.support.hosts.process_host import a_task

@@ -10,7 +10,7 @@ from pathlib import Path
 from stackd.engine.state.host_policy import DATA_FOLDERS, HostAccess, denied_access, host_access_of
 from stackd.spec.load import LoadedDocument
 from stackd.spec.resolve.stack import resolve
-from tests.corpus.test_corpus import folders
+from tests.corpus.corpus_support import folders
 from tests.support.stack_files.official_client import load_folder
 
 SOCKET = "/var/run/docker.sock"

@@ -3,10 +3,10 @@
 import pytest
 
 from stackd.engine.state.data_identity import DataIdentity
+from tests.explore.restores_support import User
 from tests.explore.run import Step
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES
-from tests.explore.test_restores import User
 from tests.explore.world import NODES
 from tests.support.simulator.host import FakeVolume
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.explore.test_inner_tiers import play, stack
+from tests.explore.inner_tiers_support import play, stack
 
 UPLOADS = {"volumes": ["files:/app/media"]}
 

@@ -54,7 +54,7 @@ from tests.fuzz import credentials, proxy_labels, repositories
 from tests.fuzz.runner import folder_with, main, refusing
 from tests.fuzz.values import odd_bytes, odd_json, odd_source, odd_syntax, odd_text
 from tests.support.builders.dns import a_query
-from tests.unit.docker_api.test_spec_json import VIEW, WEB, shown
+from tests.unit.docker_api.spec_json_support import VIEW, WEB, shown
 
 _PLAINTEXTS = {
     "s.yaml": b"# note\na: text\nb: [1, true]\nc: {d: 1.5}\n",

@@ -3,7 +3,7 @@ import json
 
 import pytest
 
-from tests.integration.ingress.test_dns_provider import KEY, SERVER, knot
+from tests.integration.ingress.dns_provider_support import KEY, SERVER, knot
 from tests.manual.pages import Page, shows
 from tests.manual.reader import reader_of, serving
 from tests.manual.surroundings import (

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.integration.daemon.test_address_changes import move
+from tests.integration.daemon.address_changes_support import move
 from tests.manual.machines import deploy_shop, operator_of, start_daemon, task_ids
 from tests.manual.pages import Page
 from tests.support.hosts.namespaces import NET

@@ -10,7 +10,7 @@ import pytest
 from stackd.net.overlay.wireguard import WireGuard
 from stackd.net.probes.sizes import FAILED_ATTEMPTS
 from stackd.net.probes.tracker import ROUND_SECONDS, SILENT_ROUNDS
-from tests.integration.cluster.test_typed_addresses import EVERYTHING, add_address, deploy, downloads, wait_for_all_paths
+from tests.integration.cluster.typed_addresses_support import EVERYTHING, add_address, deploy, downloads, wait_for_all_paths
 from tests.released.life import run
 from tests.released.releases import Release
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of

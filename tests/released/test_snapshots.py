@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.cluster.test_rebuild import Site
-from tests.integration.cluster.test_rebuilt_data import a_stack, deploy_from_git, in_database
+from tests.integration.cluster.rebuild_support import Site
+from tests.integration.cluster.rebuilt_data_support import a_stack, deploy_from_git, in_database
 from tests.support.hosts.namespaces import network_of_hosts
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.needs("root", "net", "git", "restic")]

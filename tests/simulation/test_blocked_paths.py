@@ -14,7 +14,7 @@ from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.values import SYSTEM, PathReport
 from stackd.spec.stack import FailureAction, NetworkAttachment, NetworkSpec, Placement, Route, UpdateOrder
-from tests.simulation.test_cluster_scenarios import play, service, until
+from tests.simulation.cluster_scenarios_support import play, service, until
 from tests.support.simulator.stacks import a_service, a_stack
 
 

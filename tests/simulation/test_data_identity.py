@@ -10,7 +10,6 @@ from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveVolume, 
 from stackd.engine.state.data_identity import DataIdentity
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
-from stackd.manager.views.data_problems import data_problems
 from stackd.spec.stack import (
     ContainerSpec,
     Mount,
@@ -22,6 +21,7 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
+from tests.simulation.data_identity_support import problems, restart, running
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.host import FakeHost, FakeVolume
 from tests.support.simulator.loop import run
@@ -44,20 +44,6 @@ def play(story, nodes=1, level=FEATURE_LEVEL, **settings):
             await story(cluster, home)
 
     run(main())
-
-
-def running(node):
-    return [one for one in node.host.containers.values() if one.running]
-
-
-async def restart(node):
-    for container in running(node):
-        node.host.end(container, 1)
-    await asyncio.sleep(30)
-
-
-def problems(cluster):
-    return list(data_problems(cluster.view, cluster.view.now))
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

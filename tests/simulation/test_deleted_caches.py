@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceSettings, ServiceSpec, StackSpec, WhenLost
 from stackd.spec.stack.service import LogsAndCaches
-from tests.simulation.test_data_identity import problems, restart, running
+from tests.simulation.data_identity_support import problems, restart, running
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
-from tests.unit.engine.test_disposable import CACHE, LOGS, NAMED_CACHE
-from tests.unit.engine.test_task_data import COMPOSE, FOLDER
-from tests.unit.engine.test_volumes import a_database
+from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE
+from tests.unit.engine.task_data_support import COMPOSE, FOLDER
+from tests.unit.engine.volumes_support import a_database
 
 
 def a_service(mount, name="web", **settings):

@@ -7,7 +7,7 @@ import pytest
 from stackd.engine.state.values import RolloutState
 from stackd.manager.dispatcher import image_prefetch
 from stackd.spec.stack import UpdateOrder
-from tests.simulation.test_cluster_scenarios import now, rollout, until
+from tests.simulation.cluster_scenarios_support import now, rollout, until
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack

@@ -9,7 +9,7 @@ from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
 from stackd.spec.stack import Dependency, Mount, MountType, Placement, UpdateOrder
-from tests.simulation.test_cluster_scenarios import host_of, play, rollout, running, service, until
+from tests.simulation.cluster_scenarios_support import host_of, play, rollout, running, service, until
 from tests.support.simulator.stacks import a_service, a_stack
 
 

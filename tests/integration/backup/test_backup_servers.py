@@ -6,8 +6,6 @@ import asyncio
 import random
 import signal
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,6 +15,7 @@ from stackd.backup.repository import Repository, check_repository
 from stackd.backup.restic import Restic
 from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.errors import StackdError
+from tests.integration.backup.backup_servers_support import s3_server
 from tests.support.servers.git import SSH_PORT, ssh_server
 
 
@@ -48,33 +47,6 @@ def test_restic_backs_up_and_restores_a_volume_over_sftp(tmp_path: Path) -> None
             known_hosts=f"[127.0.0.1]:{SSH_PORT} {kind} {key}\n",
         )
         asyncio.run(scenario(repository))
-
-
-@contextmanager
-def s3_server(place: Path, enter=()) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """Run an S3 server with an empty bucket, and yield the process and the repository location."""
-    (place / "bucket").mkdir(parents=True)
-    command = [
-        *enter,
-        "rclone",
-        "serve",
-        "s3",
-        "--addr",
-        "127.0.0.1:0",
-        "--auth-key",
-        "some-id,some-key",
-        "--config",
-        "/dev/null",
-        str(place),
-    ]
-    server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
-    try:
-        assert server.stderr is not None
-        address = next(line.split("[")[1].split("]")[0] for line in server.stderr if "http://" in line)
-        yield server, f"s3:{address}bucket/shop"
-    finally:
-        server.kill()
-        server.communicate()
 
 
 @pytest.mark.needs("restic", "s3")

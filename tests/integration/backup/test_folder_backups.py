@@ -10,7 +10,7 @@ from stackd.api.agent.volumes import BackUp, FolderAccess, Restore
 from stackd.base.errors import StackdError
 from stackd.engine.state.data_identity import ExpectedCopy
 from stackd.spec.stack import Mount, MountType
-from tests.integration.backup.test_volume_backup_runner import ignore_progress, run_scenario
+from tests.integration.backup.volume_backup_runner_support import ignore_progress, run_scenario
 
 pytestmark = pytest.mark.needs("restic")
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster.test_rebuild import PAGE, SECONDS, Site, needs_shop
-from tests.integration.node.test_secret_leaks import files_with
+from tests.integration.cluster.rebuild_support import PAGE, SECONDS, Site, needs_shop
+from tests.integration.node.secret_leaks_support import files_with
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts

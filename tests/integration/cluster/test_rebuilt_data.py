@@ -1,37 +1,14 @@
 """A volume and a host folder go through a rollback, a trial rebuild and a real one, with real restic."""
 
-import json
 import shutil
 
 import pytest
 
-from tests.integration.cluster.test_rebuild import Site
+from tests.integration.cluster.rebuild_support import Site
+from tests.integration.cluster.rebuilt_data_support import a_stack, deploy_from_git, in_database
 from tests.support.hosts.namespaces import network_of_hosts
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git", "restic"), pytest.mark.timeout(900)]
-
-
-def a_stack(settings, *mounts, first="true"):
-    database = {
-        "image": "any",
-        "command": ["sh", "-c", f"{first}; exec sleep 900"],
-        "volumes": ["data:/mnt", *mounts],
-        "stop_grace_period": "0s",
-        "deploy": {"update_config": {"monitor": "100ms"}},
-        "x-stackd": {"executor": "process", **settings},
-    }
-    return {"stacks/shop.yaml": json.dumps({"services": {"db": database}, "volumes": {"data": {}}})}
-
-
-def deploy_from_git(site):
-    site.cluster.form(1)
-    site.run("cluster", "update", "--allow-add", "host")
-    site.add_target()
-    site.run("source", "add", "ops", "--git", site.repository.path, "--path", "stacks")
-
-
-def in_database(site, command):
-    return site.run("exec", "shop_db", "sh", "-c", command).out.split()
 
 
 def test_a_rebuild_gets_the_data_that_a_rollback_chose_and_nothing_of_a_trial(tmp_path):

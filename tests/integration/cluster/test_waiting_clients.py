@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster.test_ingress import IMAGE, SERVER, deploy, fetch, run_cli, until_served
+from tests.integration.cluster.ingress_support import IMAGE, SERVER, deploy, fetch, run_cli, until_served
 from tests.support.clients import host_name_clients
 from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import private_dockerd

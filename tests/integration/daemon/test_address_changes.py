@@ -16,17 +16,11 @@ from stackd.engine.state.values import Role
 from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.netlink import Netlink
+from tests.integration.daemon.address_changes_support import move
 from tests.support.builders.idle_stack import deploy, running
 from tests.support.hosts.cluster import PORT, Cluster, ClusterNode, cluster_of
 
 pytestmark = pytest.mark.needs("root", "net")
-
-
-def move(node: ClusterNode, address: str) -> None:
-    """Change the IP address of a stopped node's host."""
-    host = node.host_of
-    host.run("ip", "address", "flush", "dev", "eth0")
-    host.run("ip", "address", "add", f"{address}/24", "dev", "eth0")
 
 
 def knows(manager: ClusterNode, node: ClusterNode, place: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,11 +22,11 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.base.time import Instant
-from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.overlay import load_balancer
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 from tests.chaos import network_churn
+from tests.integration.docker.container_networks_support import with_overlay
 from tests.support.builders.docker import a_context, shell
 from tests.support.images.rootfs import busybox_archive
 
@@ -39,22 +39,6 @@ Run = Callable[..., None]
 
 SERVE = "mkdir /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /www"
 NETWORK_PROBE = "wget -qO- http://web/; nslookup web; nslookup tasks.web; ip -o address; hostname -i"
-
-
-def with_overlay(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = False) -> TaskContext:
-    """Return the task with these overlay addresses, given by network name."""
-    return replace(
-        context,
-        assignment=msgspec.structs.replace(
-            context.assignment,
-            attachments=tuple(
-                Attachment(network=NetworkId(name), v4=f"{address}/24", v6=f"fd00:9::{address.rpartition('.')[2]}/64")
-                for name, address in addresses.items()
-            ),
-        ),
-        spec=msgspec.structs.replace(context.spec, networks=tuple(NetworkAttachment(network=name) for name in addresses)),
-        networks={name: NetworkSpec(name=name, internal=internal) for name in addresses},
-    )
 
 
 def a_server(name: str, address: str) -> TaskContext:

@@ -9,7 +9,7 @@ import pytest
 
 from stackd.agent.executor.docker.executor import DockerExecutor
 from tests.integration.docker.conftest import DockerHarness
-from tests.integration.docker.test_pull import Registry
+from tests.integration.docker.pull_support import Registry
 from tests.support.builders.docker import a_context
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.images.rootfs import busybox_archive

@@ -18,7 +18,7 @@ from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.base.time import MILLISECOND, MINUTE, Instant
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Healthcheck
-from tests.integration.docker.test_container_networks import with_overlay
+from tests.integration.docker.container_networks_support import with_overlay
 from tests.support.builders.docker import a_context, shell
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.ingress.test_rules import ROUTES
+from tests.integration.ingress.rules_support import ROUTES
 from tests.support.clients.browser import Browser
 from tests.support.servers.ingress_proxy import SESSION, SLOW_PORTS, a_route, ingress_proxy
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 
@@ -19,7 +17,7 @@ from stackd.ingress.desired_state import RouteBackend
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.ingress.traffic import Counts, add_counts
 from stackd.spec.routing.rules import BasicAuth, Redirect, Rules
-from tests.support.clients import host_name_clients
+from tests.integration.ingress.connections_support import start_load, until
 from tests.support.servers.ingress_proxy import TASK, ProxyUnderTest, a_route, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
@@ -29,18 +27,6 @@ pytestmark = pytest.mark.needs("root", "net", "haproxy")
 def proxy(tmp_path: Path) -> Iterator[ProxyUnderTest]:
     with ingress_proxy(tmp_path) as proxy:
         yield proxy
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
-def start_load(proxy: ProxyUnderTest, requests: int, way: str) -> subprocess.Popen[str]:
-    command = [*proxy.enter, sys.executable, host_name_clients.__file__, "127.0.0.1:80", "a.test", str(requests), "4", way]
-    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
 def test_proxy_closes_its_connections_to_a_task_without_a_tcp_reset(proxy: ProxyUnderTest) -> None:

@@ -11,7 +11,7 @@ from stackd.ingress import reconciler
 from stackd.ingress.desired_state import RouteBackend
 from stackd.ingress.hung_sessions import BusyServer, hung_ports
 from stackd.net.kernel.sock_diag import Connection
-from tests.integration.ingress.test_connections import until
+from tests.integration.ingress.connections_support import until
 from tests.support.servers.ingress_proxy import TASK, EchoHandler, a_route, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")

@@ -18,7 +18,7 @@ from stackd.base.time import SECOND
 from stackd.ingress.desired_state import RouteBackend
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.spec.routing.rules import Rules
-from tests.integration.ingress.test_connections import until
+from tests.integration.ingress.connections_support import until
 from tests.support.fakes.ingress_namespace import run_scenario
 from tests.support.servers.ingress_proxy import TASK, EchoHandler, ProxyUnderTest, a_route, ingress_proxy
 

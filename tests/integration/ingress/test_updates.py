@@ -17,7 +17,7 @@ from stackd.daemon import package_removal
 from stackd.daemon.doctor.process_probes import has_idle_haproxy
 from stackd.ingress.haproxy_process import find_haproxy
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
-from tests.integration.ingress.test_connections import start_load, until
+from tests.integration.ingress.connections_support import start_load, until
 from tests.support.servers.ingress_proxy import a_route, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")

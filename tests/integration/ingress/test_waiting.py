@@ -18,8 +18,8 @@ from stackd.ingress.desired_state import AuthService, IngressRoute, RouteBackend
 from stackd.ingress.haproxy_process import MAX_LOG_BYTES
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.spec.routing.rules import BasicAuth, ForwardAuth, RateLimit, Rules
-from tests.integration.ingress.test_connections import until
-from tests.integration.ingress.test_rules import AUTH, AUTHELIA, USERS
+from tests.integration.ingress.connections_support import until
+from tests.integration.ingress.rules_support import AUTH, AUTHELIA, USERS
 from tests.support.needs import FAKETIME
 from tests.support.servers.ingress_proxy import AUTH_PORT, SESSION, TASK, ProxyUnderTest, a_route, ingress_proxy
 

@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from tests.integration.node.test_secret_leaks import Secret, files_with
+from tests.integration.node.secret_leaks_support import Secret, files_with
 from tests.support.builders.sources import Repository
 from tests.support.hosts.node import RunningNode, free_port, http
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import secrets
-import subprocess
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
+from tests.integration.node.secret_leaks_support import Secret, files_with
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.node import RunningNode
 
@@ -29,13 +28,6 @@ VIEWER_COMMANDS = (
     ("cluster", "info"),
 )
 """Commands that a user with the viewer role may run."""
-
-
-class Secret:
-    """A random secret value that cannot occur anywhere by chance."""
-
-    def __init__(self) -> None:
-        self.text = f"s3cr3t-{secrets.token_hex(12)}"
 
 
 def stack(password: Secret) -> str:
@@ -70,17 +62,6 @@ secrets:
   faulty: {{file: ./faulty, template_driver: golang}}
   by_hand: {{external: true}}
 """
-
-
-def files_with(text: str, *places: Path) -> list[str]:
-    """Return the files under the given paths that contain `text`."""
-    found = subprocess.run(
-        ["grep", "--recursive", "--files-with-matches", "--text", "--fixed-strings", "--devices=skip", "-e", text, *places],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return found.stdout.splitlines()
 
 
 def inspected_by(engine: PrivateDockerd, containers: Sequence[str]) -> str:

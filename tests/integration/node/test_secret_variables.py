@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.integration.node.test_secret_leaks import Secret, files_with
+from tests.integration.node.secret_leaks_support import Secret, files_with
 from tests.support.hosts.node import RunningNode
 
 STACK = """

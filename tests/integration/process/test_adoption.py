@@ -14,7 +14,7 @@ import pytest
 from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.records import encode
-from tests.integration.process.test_process_ports import a_server, answers
+from tests.integration.process.process_ports_support import a_server, answers
 from tests.support.hosts.node import free_port
 from tests.support.hosts.process_host import (
     ProcessHarness,

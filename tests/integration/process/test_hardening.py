@@ -13,7 +13,7 @@ from stackd.agent.executor.process.cgroups import CgroupV2Driver
 from stackd.agent.executor.process.device_rules import DeviceRule, device_rules
 from stackd.agent.executor.process.plan.seccomp import compile_seccomp_filter
 from stackd.spec.stack import ContainerSpec
-from tests.integration.process.test_images import in_container, load_image
+from tests.integration.process.images_support import in_container, load_image
 from tests.support.hosts.process_host import drive
 from tests.support.images.archives import tar_of
 

@@ -3,46 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import os
 import signal
 import tarfile
 from pathlib import Path
-from typing import Any
 
-import msgspec
 import pytest
 
-from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
-from stackd.images import archive
-from stackd.images.model import Platform
-from stackd.images.store import ImageStore
 from stackd.spec.stack import Mount, MountType
+from tests.integration.process.images_support import in_container, load_image
 from tests.support.hosts.node import alive
-from tests.support.hosts.process_host import ProcessHarness, a_task, assert_no_leaks, drive, output_of, until, until_logged
-from tests.support.images.archives import busybox_image, entry, layer, tar_of
+from tests.support.hosts.process_host import ProcessHarness, assert_no_leaks, drive, output_of, until, until_logged
+from tests.support.images.archives import entry, layer, tar_of
 from tests.support.images.rootfs import busybox_archive
 from tests.support.servers.registry import FakeRegistry
 
 pytestmark = pytest.mark.needs("root", "net")
-
-
-def load_image(state_dir: Path, *layers: bytes, **config: Any) -> ImageStore:
-    """Load a busybox image named `app:1` into the node's image store."""
-    (state_dir / "tasks").mkdir(parents=True, exist_ok=True)
-    store = ImageStore(state_dir / "images", state_dir / "tasks")
-    file = io.BufferedReader(io.BytesIO(busybox_image(*layers, **config)))
-    archive.load(store, file, Platform("linux", "amd64"), "", lambda _: None)
-    return store
-
-
-def in_container(*command: str, image: str = "app:1", pull_policy: str = "never", **container: Any) -> TaskContext:
-    context = a_task(*command, **container)
-    own = msgspec.structs.replace(context.spec.container, image=image, pull_policy=pull_policy)
-    return TaskContext(
-        context.assignment, msgspec.structs.replace(context.spec, container=own, executor="container"), context.files
-    )
 
 
 def test_task_uses_the_entrypoint_user_env_and_volumes_of_its_image(tmp_path: Path) -> None:

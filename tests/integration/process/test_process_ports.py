@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import http.client
 import os
 import socket
 import subprocess
@@ -12,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.net.bridge import ipam
 from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports import backend
 from stackd.spec.stack import Port, PublishMode
+from tests.integration.process.process_ports_support import a_server, answers
 from tests.support.hosts.node import free_port
 from tests.support.hosts.process_host import (
     ProcessHarness,
@@ -44,23 +43,6 @@ def either_way(request: pytest.FixtureRequest) -> None:
     """Run the test twice: with nftables and with the userspace relay."""
     if request.param == "relay":
         request.getfixturevalue("relayed")
-
-
-def a_server(published: int, host_ip: str = "", target: int = 80, mode: PublishMode = PublishMode.INGRESS) -> TaskContext:
-    """Return a task that runs an HTTP server on port `target` and publishes it."""
-    port = Port(target=target, published=published, host_ip=host_ip, mode=mode)
-    return a_task("python3", "-m", "http.server", str(target), ports=(port,))
-
-
-def answers(port: int, host: str = "127.0.0.1") -> bool:
-    connection = http.client.HTTPConnection(host, port, timeout=10)
-    try:
-        connection.request("GET", "/")
-        return connection.getresponse().status == 200
-    except OSError:
-        return False
-    finally:
-        connection.close()
 
 
 def address_of_this_host() -> str:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stackd.security.age import new_identity, recipient_of
-from tests.integration.backup.test_backup_servers import s3_server
+from tests.integration.backup.backup_servers_support import s3_server
 from tests.integration.recovery.manual import COMMANDS, FILES, PASSWORD, reader_of
 from tests.manual.reader import stand_in
 from tests.support.images.archives import busybox_image, docker_archive

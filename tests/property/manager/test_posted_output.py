@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-import re
 
 import pytest
 from msgspec.structs import replace
@@ -19,34 +18,13 @@ from stackd.cli.stack_selection import StackSelection
 from stackd.manager.notify.plan_report import comment_text, error_report, plan_report
 from stackd.manager.notify.sender import NotificationSender
 from stackd.notify.message import document
+from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import VirtualClock
 
 pytestmark = pytest.mark.slow
-
-USES = {
-    "environment": [{"A": "${PW}"}, ["PW"], {"URL": "postgres://app:${PW}@db/app"}],
-    "command": [["run", "--password", "${PW}"], "run -p${PW} --fast", ["sh", "-c", "x" * 100 + " ${PW} " + "y" * 100]],
-    "entrypoint": [["start", "--key=${PW}"]],
-    "healthcheck": [{"test": "ping -a ${PW}"}, {"test": ["CMD", "ping", "${PW}"], "retries": 2}],
-    "labels": [{"token": "${PW}"}, {"image": "${PW}"}],
-    "deploy": [{"labels": {"source": "a ${PW}"}}, {"labels": {"traefik.http.routers.a.rule": "Header(`k`, `${PW}`)"}}],
-    "logging": [{"driver": "json-file", "options": {"tag": "${PW}"}}],
-    "working_dir": ["/${PW}"],
-    "user": ["${PW}"],
-    "configs": [["settings"]],
-    "secrets": [["key"]],
-    "x-stackd": [{"route": {"host": "a.test", "port": 80, "headers": {"X-Key": "${PW}"}}}],
-}
-MISUSES = [{"ports": ["${PW}"]}, {"stop_grace_period": "${PW}"}, {"mem_limit": "${PW}"}, {"restart": "${PW}"}]
-PLANTED = re.compile(r"zq\d{3}", re.IGNORECASE)
-
-
-def a_secret(rng: random.Random) -> str:
-    words = [f"Zq{rng.randrange(1000):03}" * rng.choice([1, 3, 20]) for _ in range(rng.choice([1, 1, 2]))]
-    return rng.choice(" :=/$-").join(words)
 
 
 def a_file(rng: random.Random, **keys) -> str:

@@ -12,7 +12,7 @@ from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironm
 from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.base.errors import StackdError
 from stackd.engine.state.node_features import SPEC_FEATURES
-from tests.property.manager.test_posted_output import MISUSES, PLANTED, USES, a_secret
+from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import IDENTITY, encrypted

@@ -18,7 +18,7 @@ from tests.explore.world import Command
 from tests.support.builders.live_manager import ANN, at_once
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import VirtualClock
-from tests.unit.manager.auth.test_stack_limits import CI
+from tests.unit.manager.auth.stack_limits_support import CI
 
 
 class Team:

@@ -1,6 +1,5 @@
 """A build's folder holds exactly the files of the commit."""
 
-import hashlib
 import os
 import sys
 
@@ -10,33 +9,9 @@ from stackd.base.errors import StackdError
 from stackd.builds.commit_files import list_context
 from stackd.builds.folder import BuildFolder, ContextFile
 from stackd.gitops.git import LINK, SUBMODULE, TreeEntry
-from stackd.gitops.git_tree import GitTree
+from tests.unit.builds.context_support import Commit
 
 POINTER = "version https://git-lfs.github.com/spec/v1\n"
-
-
-class Commit:
-    """A commit in memory. A file is its text, a pair of mode and text, or a TreeEntry without content."""
-
-    def __init__(self, files):
-        self.objects = {}
-        self.reads = []
-        self.tree = GitTree({path: self._store(file) for path, file in files.items()}, self)
-
-    def _store(self, file):
-        if isinstance(file, TreeEntry):
-            return file
-        mode, text = ("100644", file) if isinstance(file, str) else file
-        object_id = hashlib.sha256(text.encode()).hexdigest()
-        self.objects[object_id] = text.encode()
-        return TreeEntry(mode, object_id, len(text))
-
-    def read(self, object_id):
-        return self.objects[object_id]
-
-    def read_all(self, object_ids):
-        self.reads += map(self.read, object_ids)
-        return map(self.read, object_ids)
 
 
 def write(path, files, context="", dockerfile="Dockerfile"):

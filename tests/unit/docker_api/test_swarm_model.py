@@ -8,7 +8,7 @@ from stackd.docker_api.spec_from_json import parse_service_spec
 from stackd.http.messages import HttpError
 from stackd.spec.docker import swarm
 from stackd.spec.docker.api_object import ApiObject, fields_of, from_json
-from tests.unit.docker_api.test_spec_json import VIEW, WEB, shown, with_container
+from tests.unit.docker_api.spec_json_support import VIEW, WEB, shown, with_container
 
 
 def returned(data):

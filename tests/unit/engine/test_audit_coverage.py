@@ -37,10 +37,10 @@ from stackd.spec.run import RunSettings
 from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
 from tests.support.builders.engine import BAD, START, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
-from tests.unit.engine.test_backup_records import a_database
-from tests.unit.engine.test_ca import AUTHORITY, ROTATION
-from tests.unit.engine.test_named_objects import SITE, a_file, content, with_config
-from tests.unit.engine.test_sign_ins import a_link
+from tests.unit.engine.backup_records_support import a_database
+from tests.unit.engine.ca_support import AUTHORITY, ROTATION
+from tests.unit.engine.named_objects_support import SITE, a_file, content, with_config
+from tests.unit.engine.sign_ins_support import a_link
 
 Command = tuple[type, dict[str, Any]]
 

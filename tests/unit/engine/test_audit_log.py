@@ -12,7 +12,7 @@ from stackd.engine.state.draft import EVENTS_MAX
 from stackd.engine.state.model import AUDIT_LEVEL
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
 from tests.support.builders.engine import TEST_USER, ToyCluster
-from tests.unit.engine.test_step_cost import Lookups
+from tests.unit.engine.step_cost_support import Lookups
 
 ANN, BOB = (Principal(kind=PrincipalKind.CERTIFICATE, name=name) for name in ("ann", "bob"))
 

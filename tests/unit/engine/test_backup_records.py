@@ -20,13 +20,9 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.data_history import data_history
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, Availability
-from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, RestartCondition, RestartPolicy
-from tests.support.builders.engine import QUICK, TaskSpec, ToyCluster, settings
-
-
-def a_database(image: str = "v1", condition: RestartCondition = RestartCondition.ANY) -> TaskSpec:
-    mounts = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
-    return TaskSpec(container=ContainerSpec(image=image, mounts=mounts), restart=RestartPolicy(condition=condition))
+from stackd.spec.stack import BackupSettings, RestartCondition
+from tests.support.builders.engine import QUICK, ToyCluster, settings
+from tests.unit.engine.backup_records_support import a_database
 
 
 def restart_users(cluster: ToyCluster, node_id: str) -> object:

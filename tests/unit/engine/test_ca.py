@@ -24,13 +24,9 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
 )
 from stackd.engine.state.model import CertificateAuthority
-from stackd.engine.state.values import NodeCertificate, NodeState, Role, RootRotation
+from stackd.engine.state.values import NodeCertificate, NodeState, Role
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description
-
-AUTHORITY = CertificateAuthority(
-    cluster="c1", root_pem=b"old", issuer="k1", sealed_key=b"s1", sealed_secrets=b"t1", created_at=Instant(0)
-)
-ROTATION = RootRotation(root_pem=b"new", sealed_key=b"s2", crossed_pem=b"x", issuer="k2", started_at=Instant(0))
+from tests.unit.engine.ca_support import AUTHORITY, ROTATION
 
 
 def a_cluster(nodes: int = 2) -> ToyCluster:

@@ -8,10 +8,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import Rejected, ReportCopies, UpdateNode
-from stackd.engine.state.data_identity import DataMount, DiskState, FoundCopy, find_mismatch
+from stackd.engine.state.data_identity import DiskState, FoundCopy, find_mismatch
 from stackd.engine.state.groups import has_members
-from stackd.engine.state.persistent_volumes import kept_volume_name
-from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.volume_copies import expected_copies
 from stackd.manager.deploy.plan_failures import node_loss
@@ -21,15 +19,12 @@ from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.stack import BackupSettings, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership
 from tests.support.builders.engine import TEST_USER, settings
-from tests.unit.engine.test_task_data import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster, of_postgres
-from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
+from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE, SOCKET, ImageVolumeCluster
+from tests.unit.engine.task_data_support import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster, of_postgres
+from tests.unit.engine.volumes_support import a_database, number_of, pending_reason, running_on
 
-LOGS = replace(FOLDER, source="/srv/logs", target="/var/log/nginx")
-CACHE = replace(ANONYMOUS, target="/cache")
-NAMED_CACHE = replace(CACHE, source="shop_cache")
 SLOT_CACHE = replace(CACHE, source="cache-{{.Task.Slot}}")
 SLOT_DATA = replace(NAMED, source="data-{{.Task.Slot}}")
-SOCKET = replace(FOLDER, source="/srv/php.sock", target="/php.sock")
 BACKUP = BackupSettings(schedule="@daily")
 EMPTY = {"when_lost": WhenLost.EMPTY}
 LINE = {
@@ -45,21 +40,6 @@ disposable = pytest.mark.parametrize(
     [(LOGS, {}, COMPOSE), (LOGS, LINE, COMPOSE), (CACHE, {}, COMPOSE), (NAMED_CACHE, EMPTY, {}), (SLOT_CACHE, EMPTY, {})],
     ids=["folder", "defaults", "anonymous", "named", "slot"],
 )
-
-
-class ImageVolumeCluster(DataCluster):
-    """Every image declares a VOLUME at `target`."""
-
-    def __init__(self, nodes, target):
-        self.target = target
-        super().__init__(nodes)
-
-    def _operate(self, task):
-        status = super()._operate(task)
-        if status is None or status.state is not TaskState.READY:
-            return status
-        name = kept_volume_name(task.service_id, "shop_web", task.slot, self.target)
-        return replace(status, data=(*status.data, DataMount(name=name, target=self.target)))
 
 
 def accepts_deletion(cluster, name):

@@ -11,22 +11,13 @@ from stackd.engine.state.node_features import LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.manager.networks.endpoints import takes_traffic
-from stackd.spec.stack import Healthcheck, Mount, MountType, Route, UpdateConfig, UpdateOrder
+from stackd.spec.stack import Mount, MountType, Route, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.unit.engine.early_checks_support import CHECK, checked, on_docker, replicas
 
 pytestmark = pytest.mark.slow
 
-CHECK = Healthcheck(test=("CMD", "true"), interval_ns=10 * SECOND)
 SERVE, RUN = EarlyCheck.SERVE, EarlyCheck.RUN
-
-
-def checked(image, *mounts):
-    spec = a_spec(image)
-    return replace(spec, container=replace(spec.container, healthcheck=CHECK, mounts=mounts))
-
-
-def replicas(number, **update):
-    return settings(number, update=UpdateConfig(monitor_ns=5 * SECOND, **update))
 
 
 class CheckedImages(ToyCluster):
@@ -35,14 +26,6 @@ class CheckedImages(ToyCluster):
     def _report(self, status, state, message):
         interval = CHECK.interval_ns if state >= TaskState.STARTING else 0
         return replace(super()._report(status, state, message), check_interval_ns=interval)
-
-
-def on_docker(spec, wanted, features=(LEVEL_7_SPECS,), kind=ToyCluster, **options):
-    cluster = kind(**options)
-    cluster.describe_node(1, executors=("docker",), features=features)
-    cluster.run(spec, wanted)
-    cluster.settle()
-    return cluster
 
 
 def grants(cluster):

@@ -10,10 +10,10 @@ from stackd.engine.state.task_data import is_pinned
 from stackd.manager.views.shared_writers import shared_directory_problems
 from stackd.spec.stack.service import LogsAndCaches, UnlessData
 from tests.support.builders.engine import FLAPPING, settings
-from tests.unit.engine.test_disposable import CACHE, LOGS, NAMED_CACHE, SOCKET, ImageVolumeCluster
-from tests.unit.engine.test_task_data import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster
-from tests.unit.engine.test_unless_data import SAFE
-from tests.unit.engine.test_volumes import a_database
+from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE, SOCKET, ImageVolumeCluster
+from tests.unit.engine.task_data_support import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster
+from tests.unit.engine.unless_data_support import SAFE
+from tests.unit.engine.volumes_support import a_database
 
 SHARED_LOGS = {"logs_and_caches": LogsAndCaches.SHARED}
 

@@ -8,7 +8,7 @@ from stackd.base.time import SECOND
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Dependency, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-from tests.unit.engine.test_outcomes import outcome, wait
+from tests.unit.engine.outcomes_support import outcome, wait
 
 LIMITED = settings(update=UpdateConfig(monitor_ns=3 * SECOND), max_crashes=3)
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Mount, MountType
-from tests.unit.engine.test_update_rule import Site
+from tests.unit.engine.update_rule_support import Site
 
 pytestmark = pytest.mark.slow
 

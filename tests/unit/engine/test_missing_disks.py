@@ -15,8 +15,8 @@ from stackd.manager.views.data_problems import data_problems
 from stackd.spec.stack import WhenLost
 from stackd.spec.stack.service import BackupSettings, HostFolders
 from tests.support.builders.engine import settings
-from tests.unit.engine.test_task_data import COMPOSE, FOLDER, DataCluster
-from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
+from tests.unit.engine.task_data_support import COMPOSE, FOLDER, DataCluster
+from tests.unit.engine.volumes_support import a_database, number_of, pending_reason, running_on
 
 DISK = Filesystem(mount_point="/srv/db", id="a", has_files=True)
 EMPTY_DISK = replace(DISK, has_files=False)

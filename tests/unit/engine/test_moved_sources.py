@@ -5,10 +5,9 @@ from __future__ import annotations
 from stackd.base.ids import NodeId, RevisionId
 from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind
+from stackd.engine.state.values import SYSTEM, SourceKind
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-
-INFRA = Principal(kind=PrincipalKind.SOURCE, name="infra")
+from tests.unit.engine.moved_sources_support import INFRA
 
 
 def put(cluster: ToyCluster, location: str, **fields: object) -> bool:

@@ -24,43 +24,16 @@ from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import ENTRY_LABEL, Blob
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.digest import blob_digest
-from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, Route, TaskSpec
-from tests.support.builders.engine import BAD, NO_WAIT, TEST_USER, ToyCluster, a_spec, settings
+from stackd.spec.stack import External, ExternalKind, Route
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, a_spec_on, run_on
+from tests.unit.engine.named_objects_support import SITE, a_file, content, reading, ref, with_config
 
-SITE = "shop_site"
 PASSWORD = "shop_password"
-
-
-def content(text: str) -> Blob:
-    return Blob(digest=blob_digest(text.encode()), data=text.encode())
 
 
 def sealed(text: str) -> Blob:
     return Blob(digest=blob_digest(b"hmac of " + text.encode()), data=text.encode(), sealed=True)
-
-
-def a_file(name: str, blob: Blob, **fields: Any) -> FileManifest:
-    return FileManifest(name=name, digest=blob.digest, **fields)
-
-
-def reading(config: FileRef | None = None, secret: FileRef | None = None, image: str = "v1") -> TaskSpec:
-    container = ContainerSpec(
-        image=image, configs=(config,) if config is not None else (), secrets=(secret,) if secret is not None else ()
-    )
-    return TaskSpec(container=container, restart=NO_WAIT)
-
-
-def ref(name: str, blob: Blob | None = None) -> FileRef:
-    return FileRef(source=name, target=f"/{name}", **({"digest": blob.digest} if blob is not None else {}))
-
-
-def with_config(cluster: ToyCluster, text: str, **fields: Any) -> Reply:
-    """Deploy `shop_web` with the config `shop_site`, whose content is `text`."""
-    blob = content(text)
-    cluster.submit(StageContent(blobs=(blob,)))
-    spec = reading(ref(SITE, blob))
-    return cluster.deploy(("web", spec, settings()), objects={"configs": (a_file(SITE, blob),)}, **fields)
 
 
 def create_manually(cluster: ToyCluster, kind: ExternalKind, name: str, blob: Blob) -> Reply:

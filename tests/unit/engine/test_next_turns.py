@@ -10,7 +10,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.next_turns import NOTICE
 from stackd.spec.stack import UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec
-from tests.unit.engine.test_early_checks import checked, on_docker, replicas
+from tests.unit.engine.early_checks_support import checked, on_docker, replicas
 
 ROUND = 100 * MILLISECOND
 

@@ -14,10 +14,8 @@ from stackd.engine.admit.inputs import (
     RemoveObject,
     RemoveService,
     RemoveStack,
-    Reply,
     RestartVolumeUsers,
     ScaleService,
-    StartOneOff,
 )
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.base_version import base_version
@@ -31,23 +29,7 @@ from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import CONTAINER, ExternalKind, Mount, MountType, NetworkAttachment, NetworkSpec, Port, TaskSpec
 from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, settings
 from tests.support.builders.jobs import code_of
-
-NAME = "shop_web-run-1"
-
-
-def start(cluster: ToyCluster, name: str = NAME, **fields: Any) -> Reply:
-    return cluster.submit(
-        StartOneOff(**{"name": name, "service": "shop_web", "command": ("sh",), **fields}, principal=TEST_USER)
-    )
-
-
-def with_service(spec: TaskSpec | None = None, replicas: int = 1, nodes: int = 1, **fields: Any) -> ToyCluster:
-    cluster = ToyCluster(nodes)
-    for number in range(1, nodes + 1):
-        cluster.describe_node(number, features=("ports-map", "specs-level-6"))
-    cluster.run(spec, settings(replicas, **fields))
-    cluster.settle()
-    return cluster
+from tests.unit.engine.one_offs_support import NAME, start, with_service
 
 
 def with_mount(kind: MountType, source: str) -> TaskSpec:

@@ -27,9 +27,9 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
-from tests.support.state_checks.outcomes import check_outcomes
-from tests.unit.engine.test_moved_sources import INFRA
-from tests.unit.engine.test_revision_results import states
+from tests.unit.engine.moved_sources_support import INFRA
+from tests.unit.engine.outcomes_support import outcome, wait
+from tests.unit.engine.revision_results_support import states
 
 pytestmark = pytest.mark.slow
 
@@ -38,22 +38,12 @@ ONE = settings(update=BRIEF)
 BRIEF_JOB = replace(JOB, update=BRIEF)
 
 
-def wait(cluster, seconds):
-    for _ in range(seconds):
-        cluster.round(SECOND)
-        assert list(check_outcomes(cluster.view)) == []
-
-
 def crash_for(cluster, seconds, name="shop_web"):
     """Let time pass while each task of a service crashes as soon as it runs."""
     for _ in range(seconds):
         wait(cluster, 1)
         for task in cluster.running(name):
             cluster.report(task, TaskState.FAILED, error="no database", exit_code=1)
-
-
-def outcome(cluster, name="shop_web"):
-    return cluster.view.outcomes.get(cluster.service(name).id)
 
 
 def release(cluster, label, *services):

@@ -11,8 +11,8 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.release_history import release_images, releases_of
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
-from tests.unit.engine.test_moved_sources import INFRA
-from tests.unit.engine.test_revert import a_cluster_with_source
+from tests.unit.engine.moved_sources_support import INFRA
+from tests.unit.engine.revert_support import a_cluster_with_source
 
 pytestmark = pytest.mark.slow
 

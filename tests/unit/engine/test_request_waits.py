@@ -14,7 +14,7 @@ from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.manager.networks.waiting_services import WaitingServices
 from stackd.spec.stack import FailureAction, Port, RestartPolicy
 from tests.support.builders.engine import a_spec
-from tests.unit.engine.test_broken_releases import ONE_PER_NODE, START_FIRST, Shop
+from tests.unit.engine.broken_releases_support import ONE_PER_NODE, START_FIRST, Shop
 
 SERVED, WAITING, REFUSED = "served", "waiting", "refused"
 

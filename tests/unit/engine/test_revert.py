@@ -2,39 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 import pytest
 
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
-from stackd.engine.state.model import Source, Task
+from stackd.engine.admit.inputs import Applied, FullPass, Rejected
+from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SourceKind
 from stackd.spec.stack import ContainerSpec, Mount, MountType
 from stackd.spec.stack.service import OnFailure
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after, deploy_with_migration
-from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
-from tests.unit.engine.test_moved_sources import INFRA
-
-
-def a_cluster_with_source(level: int = FEATURE_LEVEL, **fields: Any) -> ToyCluster:
-    cluster = ToyCluster(level=level)
-    source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", reverts=True, **fields)
-    cluster.submit(PutSource(source=source, principal=TEST_USER))
-    return cluster
-
-
-def commit(cluster: ToyCluster, label: str, *images: str) -> Any:
-    """Deploy a commit whose stack has one service per image."""
-    services = [(f"s{number}", a_spec(image), settings(1)) for number, image in enumerate(images)]
-    return cluster.deploy(*services, source="infra", principal=INFRA, label=label)
-
-
-def results(cluster: ToyCluster) -> list[tuple[str, str, str]]:
-    rows = sorted(cluster.view.revisions.values(), key=lambda row: (row.created_at, row.id))
-    return [(row.label, row.state.value, row.back_from) for row in rows]
+from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
+from tests.unit.engine.moved_sources_support import INFRA
+from tests.unit.engine.revert_support import a_cluster_with_source, commit, results
 
 
 def test_failed_commit_is_reverted_to_the_last_converged_one() -> None:

@@ -18,8 +18,9 @@ from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_s
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
-from tests.unit.engine.test_moved_sources import INFRA
-from tests.unit.engine.test_revert import a_cluster_with_source, commit, results
+from tests.unit.engine.moved_sources_support import INFRA
+from tests.unit.engine.revert_support import a_cluster_with_source, commit, results
+from tests.unit.engine.revision_results_support import states
 
 
 def release(cluster, label, version, *, migration=ENDING, proxy="p1", **fields):
@@ -33,10 +34,6 @@ def release(cluster, label, version, *, migration=ENDING, proxy="p1", **fields):
         **fields,
     )
     cluster.rounds(25)
-
-
-def states(cluster):
-    return [state for _, state, _ in results(cluster)]
 
 
 def test_commit_that_follows_a_failed_migration_also_fails_and_is_not_a_rollback_target():

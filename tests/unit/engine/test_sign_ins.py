@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.time import HOUR, MINUTE
+from stackd.base.time import MINUTE
 from stackd.engine.admit.commands import sign_ins
 from stackd.engine.admit.inputs import (
     CreateAuthority,
@@ -18,27 +18,14 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UseSignIn,
 )
-from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.user_limits import OidcBinding
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from tests.support.builders.engine import TEST_USER, ToyCluster
-from tests.unit.engine.test_ca import AUTHORITY, ROTATION
+from tests.unit.engine.ca_support import AUTHORITY, ROTATION
+from tests.unit.engine.sign_ins_support import a_link
 
 ADD_ANN = PutUser(name="ann", role=UserRole.VIEWER, principal=TEST_USER)
 REMOVE_ANN = RemoveUser(name="ann", principal=TEST_USER)
-
-
-def a_link(cluster, id, user="ann"):
-    return SignIn(
-        id=id,
-        digest=b"code",
-        user=user,
-        generation=cluster.view.users[user].generation,
-        max_role=UserRole.ADMIN,
-        created_by=TEST_USER,
-        until=cluster.now + MINUTE,
-        stay_ns=HOUR,
-    )
 
 
 def create(cluster, id, user="ann"):

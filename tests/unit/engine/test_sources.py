@@ -14,7 +14,7 @@ from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.values import Owner, SealedCredentials, SourceKind
 from stackd.spec.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
-from tests.unit.engine.test_moved_sources import INFRA
+from tests.unit.engine.moved_sources_support import INFRA
 
 KEY = SealedCredentials(sealed=b"sealed", parts=("ssh key",))
 WEB = ("web", a_spec(), settings(1))

@@ -5,9 +5,8 @@ Cost is measured in row lookups, which are independent of the machine's load.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import Any
 
 import pytest
 
@@ -16,45 +15,15 @@ from stackd.engine.admit.inputs import CreateService, ReportTasks, ScaleService,
 from stackd.engine.state import draft
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.store import Tables
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.view import TABLE_OF
 from stackd.engine.step import Decision, step
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, run_on
+from tests.unit.engine.step_cost_support import Lookups
 
 pytestmark = pytest.mark.slow
-
-
-class Lookups:
-    """Counts the rows that are read by key or by table scan."""
-
-    def __init__(self, patch: pytest.MonkeyPatch) -> None:
-        self.count = 0
-        create = Tables.__init__
-
-        class CountedRows(dict[str, Any]):
-            def get(rows, key: str, default: Any = None) -> Any:
-                self.count += 1
-                return super().get(key, default)
-
-            def values(rows) -> Any:
-                self.count += len(rows)
-                return super().values()
-
-        def create_counted(tables: Tables) -> None:
-            create(tables)
-            tables.set_tables({name: CountedRows() for name in TABLE_OF.values()})
-
-        patch.setattr(Tables, "__init__", create_counted)
-
-    def of(self, work: Callable[[], object]) -> int:
-        before = self.count
-        work()
-        assert self.count > before, "nothing is counted"
-        return self.count - before
 
 
 @pytest.fixture

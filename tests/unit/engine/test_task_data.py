@@ -7,23 +7,17 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import MoveVolumes, ReleaseVolume, RemoveStack, RemoveVolume
 from stackd.engine.schedule.fit import why_unfit
-from stackd.engine.slots.reported_data import assumed_data
 from stackd.engine.state.environments import DeployEnvironment
-from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.manager.views.data_warnings import data_warnings, planned_data_warnings
+from stackd.manager.views.data_warnings import planned_data_warnings
 from stackd.manager.views.placement import verdicts_on
 from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 from stackd.spec.stack import (
     BackupSettings,
-    Lifecycle,
-    Mount,
-    MountType,
     Placement,
     Resources,
     ServiceMode,
@@ -31,62 +25,13 @@ from stackd.spec.stack import (
     WhenLost,
 )
 from stackd.spec.stack.service import HostFolders
-from tests.support.builders.engine import QUICK, ToyCluster, settings
-from tests.unit.engine.test_volumes import a_database, number_of, pending_reason, running_on
+from tests.support.builders.engine import QUICK, settings
+from tests.unit.engine.task_data_support import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster, of_postgres, on_host
+from tests.unit.engine.volumes_support import a_database, number_of, pending_reason, running_on
 
-FOLDER = Mount(type=MountType.BIND, source="/srv/db/", target="/data")
 ON_FILE_SERVER = replace(FOLDER, source="/nfs/db")
-ANONYMOUS = Mount(type=MountType.VOLUME, target="/data")
-NAMED = replace(ANONYMOUS, source="shop_data")
-COMPOSE = {"lifecycle": Lifecycle.COMPOSE}
 
 all_kinds = pytest.mark.parametrize("mount", [NAMED, FOLDER, ANONYMOUS], ids=["named", "folder", "anonymous"])
-
-
-class DataCluster(ToyCluster):
-    """Its nodes report their tasks' data. They have a file server at `shared`, and lack the volumes in `lacking`."""
-
-    shared, lacking = frozenset({"/nfs/db"}), ()
-
-    def join(self, number, **fields):
-        node_id = super().join(number, **fields)
-        self.describe_node(number, features=(*SPEC_FEATURES.values(), BACKUP_FEATURE))
-        return node_id
-
-    def _operate(self, task):
-        status = super()._operate(task)
-        if status is not None and status.state is TaskState.READY:
-            return replace(status, data=assumed_data(self.view, task, self.shared), new_volumes=self.lacking)
-        return status
-
-    def start(self, mount, wanted=None, image="v1", **fields):
-        self.run(a_database(image, mount, **fields), wanted)
-        self.rounds(30, SECOND)
-        return self
-
-    def lose_home(self):
-        self.crash(number_of(home := running_on(self)))
-        self.rounds(20, SECOND)
-        return home
-
-    def nodes_in_use(self, name="shop_web"):
-        return [task.node_id for task in self.live(name) if task.node_id]
-
-    def warnings(self):
-        return [one.what for one in data_warnings(self.view)]
-
-    def release(self, to=""):
-        (name,) = {copy.name for copy in self.view.volumes.values()}
-        assert self.submit(ReleaseVolume(name=name, to=to, principal=SYSTEM)).changed
-        self.rounds(20, SECOND)
-
-
-def on_host(number):
-    return Placement(constraints=(f"node.hostname == host{number}",))
-
-
-def of_postgres(mount):
-    return replace(mount, target="/var/lib/postgresql/data")
 
 
 @all_kinds

@@ -12,11 +12,10 @@ from stackd.engine.state.data_identity import DataMount
 from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.persistent_volumes import kept_volume_name
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.stack import FailureAction, Lifecycle, UpdateConfig, UpdateOrder
+from stackd.spec.stack import Lifecycle
 from stackd.spec.stack.service import UnlessData
 from tests.support.builders.engine import FLAPPING, ToyCluster, a_description, a_spec, settings
-
-SAFE = UpdateConfig(order=UpdateOrder.START_FIRST, failure_action=FailureAction.ROLLBACK)
+from tests.unit.engine.unless_data_support import SAFE
 
 
 @pytest.mark.parametrize("has_volume", [True, False])

@@ -16,38 +16,9 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost
 from tests.support.builders.engine import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
+from tests.unit.engine.volumes_support import a_database, a_running_database, a_volume, number_of, pending_reason, running_on
 
 NOWHERE = Placement(constraints=("node.hostname == none",))
-
-
-def a_volume(name: str = "shop_data", **fields: object) -> Mount:
-    return Mount(type=MountType.VOLUME, source=name, target="/data", **fields)
-
-
-def a_database(image: str = "v1", *mounts: Mount, **fields: object) -> TaskSpec:
-    return TaskSpec(container=ContainerSpec(image=image, mounts=mounts or (a_volume(),)), restart=NO_WAIT, **fields)
-
-
-def running_on(cluster: ToyCluster, name: str = "shop_web") -> str:
-    (task,) = cluster.running(name)
-    return task.node_id
-
-
-def number_of(node_id: str) -> int:
-    return int(node_id.removeprefix("node"))
-
-
-def pending_reason(cluster: ToyCluster, name: str = "shop_web") -> tuple[str, str]:
-    (waiting,) = [task for task in cluster.live(name) if cluster.state(task) is TaskState.PENDING]
-    status = cluster.view.status_of(waiting.id)
-    return status.reason, status.error
-
-
-def a_running_database(wanted=None, nodes: int = 3, **fields: object) -> ToyCluster:
-    cluster = ToyCluster(nodes=nodes, **fields)
-    cluster.run(a_database(), wanted or settings(1))
-    cluster.settle()
-    return cluster
 
 
 def test_task_with_a_volume_on_a_down_node_waits_for_that_node() -> None:

@@ -28,9 +28,12 @@ from tests.support.builders.jobs import scheduled
 from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.simulator.loop import VirtualClock, run
 from tests.support.simulator.stacks import a_service, a_stack
-from tests.unit.manager.notify.test_sender import lose_node, play_with_targets
-from tests.unit.manager.usage import test_monitor
-from tests.unit.manager.volumes import test_auto_restore, test_backup_scheduler
+from tests.unit.manager.notify.sender_support import lose_node, play_with_targets
+from tests.unit.manager.usage.monitor_support import Leader as UsageLeader
+from tests.unit.manager.usage.monitor_support import Node as UsageNode
+from tests.unit.manager.volumes.auto_restore_support import FlakyBackups
+from tests.unit.manager.volumes.auto_restore_support import a_cluster as a_cluster_to_restore
+from tests.unit.manager.volumes.backup_scheduler_support import a_service as a_scheduled_service
 
 
 def break_for(monkeypatch, owner, name, is_affected):
@@ -96,7 +99,7 @@ def test_other_canaries_are_judged(monkeypatch):
 def test_other_volumes_are_backed_up(monkeypatch):
     async def story(manager):
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        services = (test_backup_scheduler.a_service(name, "* * * * *") for name in ("bad", "good"))
+        services = (a_scheduled_service(name, "* * * * *") for name in ("bad", "good"))
         await manager.apply(a_stack("shop", *services))
         await manager.settle()
         break_for(monkeypatch, backup_scheduler, "due_at", lambda copy, _settings: copy.name == "shop_bad")
@@ -111,14 +114,14 @@ def test_other_volumes_are_backed_up(monkeypatch):
 
 
 def test_other_lost_volumes_are_restored():
-    cluster = test_auto_restore.a_cluster()
+    cluster = a_cluster_to_restore()
     data = next(iter(cluster.view.volumes.values()))
     mounts = (Mount(type=MountType.VOLUME, source="a", target="/a"),)
     web = cluster.service()
     cluster.put(replace(data, name="a", holders=(replace(data.holders[0], service="shop_bad"),)))
     bad = ("bad", TaskSpec(container=ContainerSpec(image="v1", mounts=mounts)), settings(1, when_lost=WhenLost.RESTORE))
     cluster.deploy(bad, ("web", cluster.view.specs.get(web.spec).spec, web.settings))
-    backups = test_auto_restore.FlakyBackups(cluster, a=KeyError("injected"))
+    backups = FlakyBackups(cluster, a=KeyError("injected"))
     backups.run_as_new_leader()
     assert sorted(backups.restored) == ["data", "wal"]
 
@@ -173,8 +176,8 @@ def test_error_during_the_cleanup_for_one_object_does_not_swallow_the_controller
 
 
 def test_usage_of_the_other_nodes_is_recorded(monkeypatch):
-    leader = test_monitor.Leader()
+    leader = UsageLeader()
     monkeypatch.setattr(leader.monitor.controller, "_faults", FaultLog())
-    break_for(monkeypatch, test_monitor.Node, "ask", lambda node, *_: node.id == "node1")
+    break_for(monkeypatch, UsageNode, "ask", lambda node, *_: node.id == "node1")
     leader.poll()
     assert [point.memory_bytes for point in leader.points()] == [1000]

@@ -14,18 +14,10 @@ from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import read_settings
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
-from tests.support.builders.spec import load, problem_of, service_file
+from tests.support.builders.spec import problem_of, service_file
+from tests.unit.spec.defaults_support import updates, web
 
-LINE = 'x-stackd: {defaults: "1.2"}\n'
 ROUTE = "x-stackd: {route: 'shop.example.com:80'}\n"
-
-
-def web(settings="", rest="", line=LINE):
-    return next(one for one in load(service_file(settings, "#\n" + rest) + line).spec.services if one.name == "web")
-
-
-def updates(service):
-    return service.settings.update.order, service.settings.rollback.order, service.settings.update.failure_action
 
 
 def test_usual_service_gets_exactly_the_keys_of_the_table():

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.builders.spec import load, problem_of, service_file
-from tests.unit.spec.test_defaults import updates, web
+from tests.unit.spec.defaults_support import updates, web
 
 LINE = 'x-stackd: {defaults: "1.3"}\n'
 VOLUMES = "volumes: {files: {}, more: {}}\n"

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.engine.state.task_state import TaskState
 from tests.support.builders.agent import a_spec, an_assignment, assignments, desiring, until
-from tests.unit.agent.volumes.test_volume_locks import run_with_task_set
+from tests.unit.agent.volumes.volume_locks_support import run_with_task_set
 
 QUICK, SLOW = a_spec("img:stops-2s"), a_spec("img:stops-8s")
 DB = replace(an_assignment("db", spec=QUICK), service="shop_db")

@@ -8,7 +8,7 @@ from stackd.api.control.service import EventsRequest
 from stackd.engine.state.audit import ENTRIES_MAX
 from stackd.engine.state.draft import EVENTS_MAX
 from tests.support.fakes.cli_runner import CliRunner
-from tests.unit.cli.commands.sources.test_status import EVENT
+from tests.unit.cli.commands.sources.status_support import EVENT
 
 
 def test_audit_export_requests_the_whole_log_and_prints_one_object_per_line(stackd: CliRunner) -> None:

@@ -25,7 +25,7 @@ from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.remote_users import RemoteUsers, with_users
 from tests.support.simulator.stacks import a_service, a_stack
-from tests.unit.manager.auth.test_authorization import State, node
+from tests.unit.manager.auth.authorization_support import State, node
 
 NOW = Instant(1000 * DAY)
 

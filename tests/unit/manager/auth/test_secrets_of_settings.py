@@ -13,8 +13,8 @@ from stackd.engine.state.values import SYSTEM, Acme, SourceKind, UserRole
 from stackd.manager.core.reply import accepted
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.live_manager import ANN, play
-from tests.unit.manager.auth.test_source_secrets import DEPLOYER, adopt, using_key
-from tests.unit.manager.auth.test_stack_limits import docker
+from tests.unit.manager.auth.source_secrets_support import DEPLOYER, adopt, using_key
+from tests.unit.manager.auth.stack_limits_support import docker
 
 NAME = "shop_key"
 CREATE = control.CREATE_SECRET, control.FileRequest(name=NAME, data=b"first")

@@ -16,28 +16,17 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, RemoveStack, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
-from stackd.spec.stack import SecretSpec, StackSpec
+from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import run
-from tests.unit.manager.auth.test_stack_limits import a_stack, docker, external
+from tests.unit.manager.auth.source_secrets_support import DEPLOYER, adopt, using_key
+from tests.unit.manager.auth.stack_limits_support import a_stack, docker, external
 
-DEPLOYER = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dev"), role=UserRole.DEPLOYER)
 REFUSED = "policy.secret"
 
 Try = Callable[..., Awaitable[str]]
-
-
-def using_key(name: str, content: bytes = b"", **service: Any) -> StackSpec:
-    """Return a stack that mounts the secret `shop_key`, and defines it if there is `content`."""
-    stack = a_stack(name, **external("secrets", "shop_key"), **service)
-    secrets = (SecretSpec(name="shop_key", data=content),)
-    return msgspec.structs.replace(stack, externals=(), secrets=secrets) if content else stack
-
-
-def adopt(stack: StackSpec) -> tuple[Any, Any]:
-    return control.APPLY, control.ApplyRequest(stacks=(stack,), files=("x.yaml",), adopt=True)
 
 
 def with_source(scenario: Callable[[Try], Awaitable[None]], *more: StackSpec) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import Any
@@ -14,7 +13,6 @@ from stackd.api.control import backups, images, runs, sources, stats
 from stackd.api.control import service as control
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
-from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Caller, Empty, Streaming
@@ -23,32 +21,18 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, Rejected, RemoveUser, SetImages
-from stackd.engine.state.user_limits import StackLimit
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
+from stackd.engine.state.values import SYSTEM, PushedImage, UserRole
 from stackd.manager.images.push import ImagePushHandlers
 from stackd.spec.stack import ExternalKind, NetworkSpec, SecretSpec, StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager
-from tests.support.builders.spec import as_yaml, load
 from tests.support.simulator.loop import run
+from tests.unit.manager.auth.stack_limits_support import CI, DENIED, LIMIT, LIMITED, a_stack, docker, external
 
 pytestmark = pytest.mark.slow
-
-LIMIT = StackLimit(stacks=("shop", "shop-pr-*"), hosts=("*.pr.test",), allowed=("/srv/shop",))
-CI = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=LIMIT)
-DENIED, LIMITED = "api.access.denied", "policy.limit"
-
-
-def a_stack(name: str, top: dict[str, Any] | None = None, key: str = "web", **service: Any) -> StackSpec:
-    return load(as_yaml({"services": {key: {"image": f"{name}:1", **service}}, **(top or {})}), name=name).spec
 
 
 def with_secret(stack: StackSpec, name: str, **fields: Any) -> StackSpec:
     return msgspec.structs.replace(stack, secrets=(SecretSpec(name=name, data=b"s3cret", **fields),))
-
-
-def external(kind: str, name: str) -> dict[str, Any]:
-    """Return the arguments of `a_stack` for a service that uses an existing network, config, secret or volume."""
-    return {"top": {kind: {"it": {"name": name, "external": True}}}, kind: ["it:/it" if kind == "volumes" else "it"]}
 
 
 def route(host: str, **rules: Any) -> dict[str, Any]:
@@ -118,11 +102,6 @@ def in_scene(scenario: Callable[[Scene], Awaitable[None]]) -> None:
             await scenario(scene)
 
     run(main())
-
-
-def docker(method: str, path: str, body: object = None, **query: str) -> tuple[Any, DockerRequest]:
-    request = DockerRequest(method=method, path=tuple(path.split("/")), body=json.dumps(body).encode(), query=query)
-    return READ_DOCKER if method == "GET" else WRITE_DOCKER, request
 
 
 def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:

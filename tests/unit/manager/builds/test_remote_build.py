@@ -23,7 +23,7 @@ from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.remote_build import RemoteBuild
 from stackd.spec.build_recipe import BuildRecipe
 from tests.support.images.archives import docker_archive, tar_of
-from tests.unit.builds.test_context import Commit
+from tests.unit.builds.context_support import Commit
 
 DOCKER = """#!/bin/sh
 echo "$@" >>"$0.calls"

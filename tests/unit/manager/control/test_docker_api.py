@@ -7,31 +7,17 @@ from typing import Any
 
 import pytest
 
-from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest
-from stackd.base.errors import StackdError
+from stackd.api.control.docker_api import FOLLOW_DOCKER, DockerRequest
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import RaiseLevel, StartOneOff, UpdateCluster
 from stackd.spec.stack import ContainerSpec, LogDriver, ServiceSpec, StackSpec, TaskSpec
-from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.state_checks import check_state
+from tests.unit.manager.control.docker_api_support import docker_request
 
 SHOP = StackSpec(
     name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"), fence=True)),)
 )
-
-
-async def docker_request(
-    live: LiveManager, method: str, path: str, payload: Any = None, node: str = NODE, **query: str
-) -> tuple[int, Any]:
-    call = READ_DOCKER if method == "GET" else WRITE_DOCKER
-    body = json.dumps(payload).encode() if payload is not None else b""
-    request = DockerRequest(method=method, path=tuple(path.split("/")), query=query, body=body, node=node)
-    try:
-        answer = await live.calls.call(call, request, ANN)
-    except StackdError as error:
-        return http_error(error).status, {"message": http_error(error).text}
-    return answer.status, json.loads(answer.body or b"null")
 
 
 async def updated(live: LiveManager, name: str, **container: Any) -> tuple[int, Any]:

@@ -20,7 +20,7 @@ from stackd.spec.stack import ContainerSpec, NetworkSpec, ServiceSettings, Servi
 from stackd.spec.validation import VXLAN_OPTION
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 from tests.support.builders.spec import load, problem_of, service_file
-from tests.unit.manager.control.test_docker_api import docker_request
+from tests.unit.manager.control.docker_api_support import docker_request
 
 TOO_LARGE = ["80800", "8" * 21, pytest.param("8" * 4301, id="long")]
 

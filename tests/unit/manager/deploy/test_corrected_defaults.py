@@ -11,8 +11,8 @@ from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.stack_drafts import StackDrafts
 from tests.support.builders.engine import ENDING
 from tests.support.builders.spec import load
-from tests.unit.engine.test_task_data import DataCluster
-from tests.unit.manager.deploy.test_plan import KEY
+from tests.unit.engine.task_data_support import DataCluster
+from tests.unit.manager.deploy.plan_support import KEY
 
 
 class Upgraded(DataCluster):

@@ -21,7 +21,7 @@ from stackd.security import age
 from stackd.security.sops.file import encrypt
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
-from tests.unit.manager.deploy.test_sops import CONTENT, NOW, a_secretive_stack, content, key_of
+from tests.unit.manager.deploy.sops_support import CONTENT, NOW, a_secretive_stack, content, key_of
 
 
 async def encrypted_files(manager) -> dict[str, bytes]:

@@ -17,18 +17,11 @@ from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.image_pin import NO_PIN, ImagePin, with_pin
-from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+from stackd.spec.stack import Mount, MountType, ServiceSettings, ServiceSpec, StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.unit.manager.deploy.image_tags_support import a_service, shop
 
 OLD, NEW = ("sha256:" + letter * 64 for letter in "ab")
-
-
-def a_service(name: str = "web", image: str = "nginx:1", **container: object) -> ServiceSpec:
-    return ServiceSpec(name=name, task=TaskSpec(container=ContainerSpec(image=image, **container), executor=CONTAINER))  # type: ignore[arg-type]
-
-
-def shop(*services: ServiceSpec) -> StackSpec:
-    return StackSpec(name="shop", services=services or (a_service(),))
 
 
 def digest(manager: LiveManager, name: str = "shop_web") -> str:

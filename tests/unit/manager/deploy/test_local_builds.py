@@ -7,7 +7,6 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.agent.messages import LocalImage, LocalImagesReport
 from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
 from stackd.api.control.releases import ROLLBACK_STACK, RollbackStackRequest
 from stackd.api.control.runs import RUN_COMMAND, START_RUN, RunCommandRequest, RunRequest
@@ -33,24 +32,15 @@ from stackd.spec.stack import ServiceSettings, StackSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource
 from tests.support.builders.spec import load
-from tests.unit.manager.deploy.test_image_tags import a_service, shop
+from tests.unit.manager.deploy.image_tags_support import a_service, shop
+from tests.unit.manager.deploy.local_builds_support import NEW, OLD, TAG, build
 
-TAG = "app:latest"
-OLD = "sha256:" + "a" * 64
-NEW = "sha256:" + "b" * 64
 NEWEST = "sha256:" + "c" * 64
 OTHER = NodeId("other")
 
 
 def app(release: int = 1, pull_policy: str = "") -> StackSpec:
     return shop(a_service(image=TAG, env=(f"RELEASE={release}",), pull_policy=pull_policy))
-
-
-def build(manager: LiveManager, image_id: str, node: NodeId = NODE, *, running: str = "", is_pulled: bool = False) -> None:
-    """Give a node an image under TAG. Its present tasks run the image `running`."""
-    tasks = tuple((task, running) for task in manager.view.tasks if running)
-    image = LocalImage(tag=TAG, id=image_id, is_pulled=is_pulled)
-    manager.node_images[node] = LocalImagesReport(images=(image,), task_images=tasks)
 
 
 def recorded(manager: LiveManager, name: str = "shop_web") -> dict[str, str]:

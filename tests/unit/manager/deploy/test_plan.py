@@ -18,7 +18,6 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind
 from stackd.manager.deploy.plan import base_version, make_plan
 from stackd.manager.deploy.staging import prepare
-from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.spec.stack import Placement, Resources, ServiceMode, ServiceSpec, StackSpec, UpdateOrder
 from tests.support.builders.dependencies import a_job_spec, after, deploy_with_migration
 from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
@@ -26,10 +25,9 @@ from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
 from tests.support.simulator.stacks import a_service, a_stack
+from tests.unit.manager.deploy.plan_support import KEY
 
 pytestmark = pytest.mark.slow
-
-KEY = RootKey(bytes(KEY_BYTES))
 
 
 def plan_of(store: Store, *stacks: StackSpec, prune: tuple[str, ...] = (), source: str = "") -> PlanView:

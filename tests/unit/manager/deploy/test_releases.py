@@ -16,7 +16,7 @@ from stackd.manager.sources.controller import active_sources
 from stackd.manager.sources.options import POLL
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
-from tests.unit.manager.auth.test_stack_limits import CI, DENIED
+from tests.unit.manager.auth.stack_limits_support import CI, DENIED
 
 
 async def three_commits(manager):

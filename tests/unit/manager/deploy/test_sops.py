@@ -2,51 +2,23 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from stackd.api.control.service import (
-    ADD_FILE_KEY,
     FILE_KEYS,
     OPEN_FILE_KEY,
     PLAN,
-    AddFileKeyRequest,
     OpenFileKeyRequest,
     PlanRequest,
 )
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR
-from stackd.engine.admit.inputs import RaiseLevel
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
-from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.spec import load
-from tests.support.simulator.stacks import a_service, a_stack
-
-NOW = "2026-05-01T12:00:00Z"
-CONTENT = b"password: correct horse\nport: 5432\n"
-
-
-async def key_of(manager: LiveManager, **asked: object) -> str:
-    """Add an age key to the cluster and return its recipient."""
-    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-    return (await manager.calls.call(ADD_FILE_KEY, AddFileKeyRequest(**asked), ANN)).items[0].recipient
-
-
-def a_secretive_stack(data: bytes, path: str = "db.yaml") -> StackSpec:
-    stack = a_stack("shop", a_service(secret="password"), secrets={"password": data})
-    (secret,) = stack.secrets
-    return msgspec.structs.replace(stack, secrets=(msgspec.structs.replace(secret, encrypted=path),))
-
-
-def content(manager: LiveManager) -> bytes:
-    (secret,) = manager.view.secrets.values()
-    blob = manager.view.blobs.get(secret.digest)
-    assert blob is not None
-    return manager.key.open_blob(blob.data, secret.digest)
+from tests.unit.manager.deploy.sops_support import CONTENT, NOW, a_secretive_stack, content, key_of
 
 
 def test_sops_secret_is_decrypted_and_never_logged_in_plaintext() -> None:

@@ -5,19 +5,12 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import Assignment
-from stackd.base.ids import NodeId
 from stackd.manager import views
-from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import Port, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-from tests.support.builders.manager import unseal
+from tests.unit.manager.dispatcher.allocated_ports_support import assignments_of
 
 WEB = Port(target=80)
-
-
-def assignments_of(cluster: ToyCluster) -> list[Assignment]:
-    return [task for one in NodeAssignments(cluster.view, NodeId("node1"), unseal).complete() for task in one.tasks]
 
 
 @pytest.mark.parametrize(("order", "numbers"), [(UpdateOrder.STOP_FIRST, {30_000}), (UpdateOrder.START_FIRST, {0, 30_000})])

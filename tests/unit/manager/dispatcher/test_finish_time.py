@@ -8,7 +8,7 @@ from stackd.engine.slots.finishing import dependent_finishers
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-from tests.unit.manager.dispatcher.test_allocated_ports import assignments_of
+from tests.unit.manager.dispatcher.allocated_ports_support import assignments_of
 
 
 class SlowStops(ToyCluster):

@@ -9,7 +9,7 @@ from stackd.engine.admit.inputs import Rejected
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.spec.stack import Route
 from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
-from tests.unit.manager.ingress.test_labels import ALLOW, OFFICE, WEB
+from tests.unit.manager.ingress.labels_support import ALLOW, OFFICE, WEB
 
 LAN = "~routers.lan.rule=Host(`a.test`) && ClientIP(`10.0.0.0/8`)\n"
 OUTRANKED = f"""{WEB}{OFFICE}~routers.web.rule=Host(`a.test`) || Host(`www.a.test`) || Host(`old.a.test`)

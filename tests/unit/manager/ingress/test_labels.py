@@ -14,10 +14,8 @@ from stackd.spec.routing.traefik_middlewares import labels_of_configuration
 from stackd.spec.stack import ForwardAuth
 from tests.support.builders.engine import TEST_USER
 from tests.support.builders.routes import RoutedCluster, labelled, routed
+from tests.unit.manager.ingress.labels_support import ALLOW, OFFICE, WEB
 
-WEB = "~routers.web.rule=Host(`a.test`)\n~services.web.loadbalancer.server.port=80\n"
-OFFICE = "~middlewares.office.ipallowlist.sourcerange=10.0.0.0/8\n"
-ALLOW = Rules(allow=(("10.0.0.0/8",),))
 APR1 = "$apr1$abcdefgh$FBwExRW4dCc8aL.OvjpIE1"
 CADDY = "caddy=a.test\ncaddy.reverse_proxy={{upstreams 80}}\n"
 SSO = Rules(forward_auth=ForwardAuth(url="http://web:9091/verify", headers=("Remote-User",)))

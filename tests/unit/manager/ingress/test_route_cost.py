@@ -9,8 +9,8 @@ import pytest
 from stackd.manager.views.status import status_view
 from stackd.spec.stack import Route
 from tests.support.builders.routes import RoutedCluster, labelled
-from tests.unit.manager.ingress.test_labels import OFFICE, WEB
-from tests.unit.manager.ingress.test_listeners import a_shop, reached_during, release
+from tests.unit.manager.ingress.labels_support import OFFICE, WEB
+from tests.unit.manager.ingress.listeners_support import a_shop, reached_during, release
 
 pytestmark = pytest.mark.slow
 

@@ -3,80 +3,32 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any
 
 import pytest
 
 from stackd.api.control.service import CREATE_SECRET, STATUS, UPDATE_CLUSTER, ClusterRequest, FileRequest
 from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestRequest
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import NotFound, Problem, Retry, StackdError
+from stackd.base.errors import NotFound, Problem, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import ApplyStacks, PutSource, RaiseLevel, ReportNode, ReportNotifications, UpdateCluster
+from stackd.engine.admit.inputs import ApplyStacks, PutSource, RaiseLevel, ReportNotifications, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, NodeState, Owner, SentNotification, SourceKind
+from stackd.engine.state.values import SYSTEM, Owner, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.sender import NotificationSender
-from stackd.notify.http_post import PostRequest
-from stackd.notify.message import Notification
 from tests.support.builders.commits import FaultyNode, Repository
-from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.recording_http import recording_server
 from tests.support.simulator.loop import VirtualClock
 from tests.support.simulator.stacks import a_service, a_stack
+from tests.unit.manager.notify.sender_support import Targets, lose_node, play_with_targets
 
 pytestmark = pytest.mark.slow
-
-
-class Targets:
-    """Fake notification targets that record what they receive. Targets in `broken` fail."""
-
-    def __init__(self) -> None:
-        self.received: list[tuple[str, str]] = []
-        self.news: list[Notification] = []
-        self.posts: list[PostRequest] = []
-        self.broken: set[str] = set()
-
-    def deliver(self, address: str, source: str, news: tuple[Notification, ...]) -> None:
-        if address in self.broken:
-            raise StackdError("news.unreachable", "nobody answers", retry=Retry.LATER)
-        self.received += [(address, one.what) for one in news]
-        self.news += news
-
-    def send(self, post: PostRequest, authority: str) -> None:
-        self.posts.append(post)
-
-    def telling(self, manager: LiveManager) -> NotificationSender:
-        """Run one pass with a fresh sender, as a new leader would."""
-        return NotificationSender(
-            manager.writer, manager.key, VirtualClock(), deliver=self.deliver, send=self.send, off_loop=_at_once
-        )
-
-
-async def _at_once(function: Callable[..., Any], *arguments: Any) -> None:
-    function(*arguments)
-
-
-Story = Callable[[LiveManager, Repository, Targets], Awaitable[None]]
-
-
-def play_with_targets(story: Story) -> None:
-    """Run a test with three secrets, each containing its own name as the address or token."""
-
-    async def whole(manager: LiveManager) -> None:
-        repository, targets = Repository(manager), Targets()
-        await repository.follow()
-        for name in ("chat", "phone", "forge"):
-            await manager.calls.call(CREATE_SECRET, FileRequest(name=name, data=f"{name}\n".encode()), ANN)
-        await story(manager, repository, targets)
-
-    play(whole, FaultyNode())
 
 
 def test_stacks_notification_targets_are_notified_once_across_leaders() -> None:
@@ -227,11 +179,6 @@ def test_notifications_may_use_another_git_repositorys_secret_only_with_the_host
         assert shown.warnings == ('.stackd.yaml names the secret "db_pw" of the stack "db", which is not from this source',)
 
     play_with_targets(story)
-
-
-async def lose_node(manager: LiveManager) -> None:
-    await manager.submit(ReportNode(id=NODE, state=NodeState.DOWN, message="heartbeat expired"))
-    await asyncio.sleep(15)
 
 
 def test_cluster_without_a_git_source_notifies_a_lost_node_and_its_service_each_time() -> None:

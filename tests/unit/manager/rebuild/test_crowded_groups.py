@@ -12,8 +12,8 @@ from stackd.engine.state.declaration import DeclaredNode
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.rebuild.progress import rebuild_progress
-from tests.unit.engine.test_members import Database
-from tests.unit.engine.test_task_data import on_host
+from tests.unit.engine.members_support import Database
+from tests.unit.engine.task_data_support import on_host
 
 
 def progress_of(db, declared=3):

@@ -15,8 +15,8 @@ from stackd.manager.sources.commit_results import CommitHandlers
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
-from tests.unit.manager.sources.test_promotion import Pipeline
-from tests.unit.manager.sources.test_stack_promotion import BY_STACK, ENVIRONMENTS, with_teams
+from tests.unit.manager.sources.promotion_support import Pipeline
+from tests.unit.manager.sources.stack_promotion_support import BY_STACK, ENVIRONMENTS, with_teams
 
 
 async def commit(source, stack):

@@ -15,7 +15,7 @@ from stackd.manager.deploy.sops_keys import seal_key
 from stackd.security import age
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.support.builders.managed_cluster import ADMIN, play_managed, sealed
-from tests.unit.manager.sources.test_cluster_file import EVERYTHING, FILES
+from tests.unit.manager.sources.cluster_file_support import EVERYTHING, FILES
 
 
 def test_commands_hold_before_and_through_an_upgrade(monkeypatch):

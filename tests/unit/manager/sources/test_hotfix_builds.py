@@ -20,7 +20,7 @@ from stackd.manager.sources.hotfixes import HotfixHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from tests.explore import virtual_cli
 from tests.support.builders.live_manager import ANN, at_once, play
-from tests.unit.manager.sources.test_builds import DEPLOYER, image, pipeline
+from tests.unit.manager.sources.builds_support import DEPLOYER, image, pipeline
 
 TESTED = image("1", "shop-staging")
 

@@ -10,7 +10,7 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import app
-from tests.unit.manager.auth.test_stack_limits import CI
+from tests.unit.manager.auth.stack_limits_support import CI
 
 pytestmark = pytest.mark.slow
 

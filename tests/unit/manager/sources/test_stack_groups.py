@@ -10,7 +10,7 @@ import pytest
 from stackd.engine.admit.inputs import ApproveSource, FreeStacks
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import MESSAGE, app
-from tests.unit.manager.sources.test_stack_promotion import BY_STACK, with_teams
+from tests.unit.manager.sources.stack_promotion_support import BY_STACK, with_teams
 
 pytestmark = pytest.mark.slow
 

@@ -18,7 +18,7 @@ from stackd.manager.sources.unbuilt_code import unbuilt_code_warnings
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource
 from tests.support.builders.sources import Repository
-from tests.unit.manager.deploy.test_local_builds import NEW, OLD, TAG, build
+from tests.unit.manager.deploy.local_builds_support import NEW, OLD, TAG, build
 
 COMPOSE = """\
 services:

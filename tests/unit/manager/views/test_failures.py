@@ -12,7 +12,7 @@ from stackd.engine.state.task_state import TaskState
 from tests.support.builders.live_manager import ANN, NODE
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK, migrated_app
-from tests.unit.manager.notify.test_sender import Targets
+from tests.unit.manager.notify.sender_support import Targets
 
 pytestmark = pytest.mark.slow
 

@@ -8,9 +8,9 @@ from stackd.manager.views.shared_writers import planned_sharing_warnings
 from stackd.spec.mount_targets import holds_database
 from stackd.spec.stack import ContainerSpec
 from tests.support.builders.engine import settings
-from tests.unit.engine.test_disposable import LOGS
-from tests.unit.engine.test_task_data import FOLDER, NAMED, DataCluster, of_postgres
-from tests.unit.engine.test_volumes import a_database
+from tests.unit.engine.disposable_support import LOGS
+from tests.unit.engine.task_data_support import FOLDER, NAMED, DataCluster, of_postgres
+from tests.unit.engine.volumes_support import a_database
 
 
 def deploy(cluster, image="v1", replicas=1, stack="shop", **mounts):

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-
-import msgspec
 import pytest
 
-from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, BackUp, ExpireSnapshots
+from stackd.api.agent.volumes import EXEMPT_FEATURE, BackUp, ExpireSnapshots
 from stackd.api.control.backups import (
     ADD_BACKUP_TARGET,
     BACK_UP_VOLUME,
@@ -25,44 +22,17 @@ from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, ReleaseVolume
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
-from stackd.manager.views.backups import backup_problems
-from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
-from stackd.manager.volumes.backups import VolumeBackups
-from stackd.spec.stack import BackupSettings, Keep, ServiceSettings, WhenLost
+from stackd.spec.stack import Keep, WhenLost
 from tests.support.builders.engine import ToyCluster, settings
 from tests.support.builders.live_manager import ANN
-from tests.support.simulator.loop import VirtualClock
-from tests.unit.engine.test_backup_records import a_database
-from tests.unit.manager.volumes.test_backup_handlers import NAS, SHOP, beside
-
-SCHEDULE = BackupSettings(schedule="* * * * *", keep=Keep(daily=7), before="pg_dump -f /data/app.dump")
-
-
-def paused(view):
-    return [one.subject for one in backup_problems(view, view.now) if one.kind == "backup-paused" and one.remind_daily]
-
-
-async def schedule(manager, *features):
-    registration = manager.registration()
-    described = msgspec.structs.replace(registration.description, features=(BACKUP_FEATURE, *features))
-    await manager.submit(msgspec.structs.replace(registration, description=described))
-    service = msgspec.structs.replace(SHOP.services[0], settings=ServiceSettings(backup=SCHEDULE))
-    await manager.apply(msgspec.structs.replace(SHOP, services=(service,)))
+from tests.unit.engine.backup_records_support import a_database
+from tests.unit.manager.volumes.backup_handlers_support import NAS, beside
+from tests.unit.manager.volumes.backup_pauses_support import SCHEDULE, paused, schedule, scheduled_work
 
 
 async def restore(manager, **fields):
     updates = [one async for one in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data", **fields), ANN)]
     return updates[-1].restored
-
-
-async def scheduled_work(manager, node):
-    """Run the backup scheduler for three minutes, and return what it asked of the node."""
-    node.asked.clear()
-    backups = VolumeBackups(lambda: manager.view, manager.writer.execute, manager.key, manager.logs.session)
-    scheduler = asyncio.create_task(VolumeBackupScheduler(manager.writer, backups, VirtualClock()).controller.run())
-    await asyncio.sleep(180)
-    scheduler.cancel()
-    return node.asked
 
 
 @pytest.mark.parametrize(

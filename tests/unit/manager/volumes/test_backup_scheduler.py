@@ -20,18 +20,12 @@ from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.stack import (
-    BackupSettings,
-    ContainerSpec,
     Keep,
-    Mount,
-    MountType,
-    ServiceSettings,
-    ServiceSpec,
     StackSpec,
-    TaskSpec,
 )
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.simulator.loop import VirtualClock
+from tests.unit.manager.volumes.backup_scheduler_support import a_service
 
 MAKING_SECONDS = 600
 
@@ -66,13 +60,6 @@ class SlowNode:
         self.at_work -= 1
         made = None if over.error else BackupResult(snapshot="a", size_bytes=1, added_bytes=1, held_ns=Duration(0))
         self.works.on_message(msgspec.structs.replace(over, made=made))
-
-
-def a_service(name: str, schedule: str) -> ServiceSpec:
-    mounts = (Mount(type=MountType.VOLUME, source=f"shop_{name}", target="/data"),)
-    backup = BackupSettings(schedule=schedule, to="nas", keep=Keep(daily=7))
-    task = TaskSpec(container=ContainerSpec(image="a:1", mounts=mounts))
-    return ServiceSpec(name=name, task=task, settings=ServiceSettings(backup=backup))
 
 
 def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_repository_is_idle() -> None:

@@ -16,9 +16,9 @@ from stackd.manager.volumes.views import volume_view
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import text_tree
-from tests.unit.engine.test_task_data import FOLDER, DataCluster
-from tests.unit.manager.volumes.test_backup_handlers import beside
-from tests.unit.manager.volumes.test_held_stacks import BACKED_UP
+from tests.unit.engine.task_data_support import FOLDER, DataCluster
+from tests.unit.manager.volumes.backup_handlers_support import beside
+from tests.unit.manager.volumes.held_stacks_support import BACKED_UP
 
 
 def mounting(source, read_only=False):

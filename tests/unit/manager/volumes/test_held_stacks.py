@@ -13,17 +13,16 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRol
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
 from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks
-from stackd.spec.stack import BackupSettings
 from tests.support.builders.engine import settings
-from tests.unit.engine.test_task_data import FOLDER, NAMED, DataCluster
-from tests.unit.engine.test_volumes import a_database
-from tests.unit.manager.volumes.test_backup_handlers import beside
-from tests.unit.manager.volumes.test_backup_pauses import schedule, scheduled_work
+from tests.unit.engine.task_data_support import FOLDER, NAMED, DataCluster
+from tests.unit.engine.volumes_support import a_database
+from tests.unit.manager.volumes.backup_handlers_support import beside
+from tests.unit.manager.volumes.backup_pauses_support import schedule, scheduled_work
+from tests.unit.manager.volumes.held_stacks_support import BACKED_UP
 
 LIMIT = StackLimit(stacks=("shop",), allowed=("/srv",))
 CI = Principal(kind=PrincipalKind.CERTIFICATE, name="ci")
 ADD_CI = PutUser(name="ci", role=UserRole.DEPLOYER, principal=SYSTEM, limit=LIMIT)
-BACKED_UP = settings(backup=BackupSettings(schedule="@daily", folders=("/data",)))
 AROUND = replace(FOLDER, source="//srv/")
 
 

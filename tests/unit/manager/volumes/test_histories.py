@@ -8,14 +8,12 @@ from msgspec.structs import replace
 from stackd.api.agent.volumes import BackUp
 from stackd.api.control.backups import RESUME_BACKUPS, ResumeBackupsRequest
 from stackd.backup.histories import is_forked
-from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import (
     RecordRestore,
     ReleaseVolume,
     RemoveStack,
     RemoveVolume,
-    ReportBackup,
     ReportClusterRestore,
     ReportCopies,
     ReportSurvey,
@@ -28,33 +26,17 @@ from stackd.engine.state.values import SYSTEM, BackupTarget
 from stackd.manager.volumes.backup_policy import backup_warnings
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.choice import Need, choose_snapshot
-from stackd.manager.volumes.histories import foreign_backups, history_of, snapshot_tags
+from stackd.manager.volumes.histories import foreign_backups, history_of
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.stack import ServiceSettings, ServiceSpec, StackSpec
 from tests.support.builders.engine import ToyCluster, settings
 from tests.support.builders.live_manager import ANN
-from tests.unit.engine.test_volumes import a_database, a_running_database, a_volume, pending_reason
-from tests.unit.manager.volumes.test_backup_handlers import beside
-from tests.unit.manager.volumes.test_backup_pauses import SCHEDULE, paused, scheduled_work
+from tests.unit.engine.volumes_support import a_database, a_running_database, a_volume, pending_reason
+from tests.unit.manager.volumes.backup_handlers_support import beside
+from tests.unit.manager.volumes.backup_pauses_support import SCHEDULE, paused, scheduled_work
+from tests.unit.manager.volumes.histories_support import NAME, a_snapshot, back_up, the_copy
 
-NAME = "shop_data"
 LOST = ("cluster:lost", "lineage:theirs", "generation:1", "number:5")
-
-
-def a_snapshot(at, tags, label=NAME):
-    return Snapshot(id=f"s{at}", at=at, tree=str(at), tags=(CONSISTENT_TAG, *tags), label=label)
-
-
-def the_copy(cluster):
-    (copy,) = cluster.view.volumes.values()
-    return copy
-
-
-def back_up(cluster, at):
-    snapshot = a_snapshot(at, snapshot_tags(cluster.view, the_copy(cluster)))
-    backup = VolumeBackup(target="nas", snapshot=snapshot.id)
-    cluster.submit(ReportBackup(name=NAME, node=the_copy(cluster).node_id, backup=backup, principal=SYSTEM))
-    return snapshot
 
 
 def latest(cluster, *snapshots):

@@ -11,22 +11,13 @@ import pytest
 
 from stackd.api.control.service import LOGS, EventsRequest, LogsRequest, SyncRequest
 from stackd.api.control.urls import URLS, Urls, UrlView
-from stackd.api.views import EventView, HoldView, LogLineView, WarningView
+from stackd.api.views import HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.cli.core import reconnect
 from tests.support.fakes.cli_runner import NOW, CliRunner
 from tests.support.fakes.control_service import a_problem, a_revision, a_service, a_source, a_stack, a_status
-
-EVENT = EventView(
-    seq=9,
-    at="2026-05-01T11:59:00.000Z",
-    kind="rollout.paused",
-    subject="shop_web",
-    stack="shop",
-    message="1 of 3 tasks failed",
-    principal="source:main",
-)
+from tests.unit.cli.commands.sources.status_support import EVENT
 
 
 def a_line(line: str, **fields: str) -> LogLineView:
