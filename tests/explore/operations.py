@@ -150,6 +150,10 @@ async def _pass_gate(run):
             return
 
 
+def _has_settled_web(run):
+    return not run.is_stopped and any(process.healthy_at + 1 < run.world.now() for process in run.serving())
+
+
 async def release(run, kind, port_change=0):
     """Commit a new build. A good one also repairs the worker."""
     build = Build(run.next_number(), kind, run.release.build.port + port_change)
@@ -162,7 +166,8 @@ async def release(run, kind, port_change=0):
 for _kind in ("good", "crash", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
 operation("sick", lambda run: run.shape.has_check)(partial(release, kind="sick"))
-operation("erroring", lambda run: run.shape.declares_request)(partial(release, kind="erroring"))
+# Without an old version that passes, such a release only warns (test_ready.py).
+operation("erroring", lambda run: run.shape.declares_request and _has_settled_web(run))(partial(release, kind="erroring"))
 operation("unreachable", lambda run: run.shape.has_route)(partial(release, kind="unreachable"))
 # Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
 operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))

@@ -74,7 +74,10 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
     check = replace(check, tiers=tuple(sorted({*released, *earlier.tiers})), rejection=earlier.rejection)
     if earlier.phase is not CheckPhase.IDLE:
         return replace(check, started_at=earlier.started_at, required=earlier.required)
-    return replace(check, required=tuple(id for id in earlier.required if _is_tried_again(view, id)))
+    continued = set[ServiceId]()
+    if not released:
+        continued = {id for id in earlier.tiers if not _has_converged(view, id)}
+    return replace(check, required=tuple(id for id in earlier.required if id in continued or _is_tried_again(view, id)))
 
 
 def is_rolled_back(view: View, service: Service) -> bool:
@@ -140,6 +143,11 @@ def _is_switching(view: View, id: ServiceId) -> bool:
     service = view.services.get(id)
     rollout = view.rollouts.get(id)
     return (service is not None and service.next is not None) or (rollout is not None and not rollout.completed_at)
+
+
+def _has_converged(view: View, id: ServiceId) -> bool:
+    outcome = view.outcomes.get(id)
+    return outcome is not None and outcome.has_converged
 
 
 def _is_tried_again(view: View, id: ServiceId) -> bool:

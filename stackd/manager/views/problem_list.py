@@ -66,7 +66,7 @@ class Finder(NamedTuple):
 
 
 FINDERS = (
-    ("declared requests", answer_problems),
+    Finder("declared requests", answer_problems),
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),
