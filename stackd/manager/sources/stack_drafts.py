@@ -45,7 +45,8 @@ class StackDrafts:
     ) -> None:
         stacks = tuple(stacks)
         bridges = bridges_of(stacks)
-        calls = {stack.name: (stack, prepared[stack.name], keeps_images, _used_by(stack, bridges)) for stack in stacks}
+        used = {stack.name: _used_by(stack, bridges) for stack in stacks if stack.externals}
+        calls = {stack.name: (stack, prepared[stack.name], keeps_images, used.get(stack.name, frozenset())) for stack in stacks}
         self._drafts = drafts = [
             one._replace(is_changed=False) if one.is_changed and is_held(one.prepared.manifests[0]) else one
             for one in view.memoized(_draft_stack, calls, group).values()
