@@ -92,5 +92,5 @@ def test_no_client_fails_while_the_only_task_is_replaced_on_either_executor(tmp_
         assert "four" in fetch(cluster, 0, "http://plain.test/", "-d", "x", "--max-time", "40")
 
         run_cli(leader, "stop", "shop")
-        assert "503" in fetch(cluster, 0, "http://plain.test/")
+        assert fetch(cluster, 0, "http://plain.test/", "-w", "%{http_code}").endswith("503")
         assert fetch(cluster, 0, "http://plain.test/", "--connect-to", f"::{addresses[0]}:8080", "-w", "%{exitcode}") == "7"
