@@ -300,7 +300,9 @@ class Run:
             earlier = run_times[process.slot, process.build]
             is_serving = process.exit_code is None and process.healthy_at <= self.world.now()
             if process.exit_code in (KILLED, CRASHED):
-                earlier.append(max(process.ended_at - process.healthy_at, 0))
+                # Without a health check, a service's first task counts as running before it listens.
+                running_at = process.healthy_at if self.shape.has_check else min(process.started_at, process.healthy_at)
+                earlier.append(max(process.ended_at - running_at, 0))
             elif len(earlier) >= 2 and is_serving and process.build.is_good:
                 until = max(until, process.healthy_at + 2 * max(earlier[-2:]) + REPORT_SECONDS)
         return until

@@ -64,6 +64,7 @@ SCENARIOS = {
     "web long-history rollback": "many bad releases don't erase the one that worked",
     "web crash stack-rollback": "the rollback of a stack doesn't count as the success of its commit",
     "web.revert long-history": "a commit whose release was evicted doesn't get the result of an older one",
+    "application kill-task 14+kill-task": "a tier that loads slowly is healthy again after two crashes",
     "application shared-change rollback": "no request fails while the database, web and the worker are replaced together",
     "application restart-stack +drain": "a tier whose restart waits for the database is still drained start-first",
     "paths-volume partitions +good": "a node that returns from a partition doesn't fail a release as unreachable",

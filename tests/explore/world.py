@@ -35,6 +35,7 @@ class Process:
     slot: str = ""
     secret: str = ""
     ended_at: float = math.inf
+    started_at: float = math.inf
 
     def __str__(self):
         return f"{self.stack}_{self.role} {self.build} on node {self.node}"
