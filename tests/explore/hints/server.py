@@ -16,6 +16,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
 from stackd.engine.state.tag_lookups import TagLookup
+from stackd.ingress.traffic import TrafficReport
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.volumes.backups import VolumeBackups
@@ -82,6 +83,11 @@ class Server(AgeingWorld):
         for container in list(self.host.containers.values()):
             if container.running and container.image == image:
                 self.host.end(container, 1)
+
+    def count_responses(self, route, *, good=0, errors=0):
+        """Report a route's responses, as its proxy would."""
+        report = TrafficReport(routes=((route, (good, 0, 0, errors)),))
+        self._manager.writer.ingress_activity.record(report, (route,), self.cluster.view)
 
     async def add_backup_target(self):
         await self.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x")))

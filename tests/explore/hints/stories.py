@@ -1,5 +1,6 @@
 """The ways in which the owner of one server meets each kind of problem, and gets rid of it by its hint."""
 
+import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -172,6 +173,21 @@ async def discard_a_change_to_a_wrong_port(server, kind):
     web["x-stackd"] |= {"on_failure": "keep", "update": {"progress_deadline": "20s"}}
     await server.deploy(web=web)
     await server.follow(await server.meet(kind), "rollback")
+
+
+@story("release-errors")
+async def roll_back_a_release_that_answers_with_errors(server, kind):
+    web = _routed(server, 8000)
+    await server.type(f"node update --entry on {server.host.hostname}")
+    await server.deploy(web=web)
+    server.count_responses("shop.test", good=20)
+    await asyncio.sleep(30)
+    deployment = asyncio.create_task(server.deploy(web=web | NEWER))
+    await asyncio.sleep(10)
+    server.count_responses("shop.test", errors=20)
+    await deployment
+    await server.follow(await server.meet(kind), "rollback")
+    assert server.images("shop_web") == ["web:1"]
 
 
 @story("canary")
