@@ -8,13 +8,15 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from stackd.gitops.discovery import StackFile
+from stackd.gitops.discovery import StackFile, is_conventional
+from stackd.gitops.layout import is_variant
 from stackd.gitops.not_stacks import yaml_root
+from stackd.gitops.patterns import pattern_for
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.launch.application import Application
 from stackd.launch.env_files import own_version
 from stackd.launch.findings import Edit, Finding, Tag
-from stackd.launch.repository import contains, joined, relative
+from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.spec import nodes
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS
@@ -27,12 +29,13 @@ DOCKER_COMMENT = "# stackd reads these files, and a change of them needs no buil
 
 _HEADER = "# What differs on the server. stackd merges this over your Compose files, and Compose doesn't read it."
 _ENVIRONMENT = "${STACKD_ENVIRONMENT:-local}"
+_LAPTOP_FILES = ("*.dev.y*ml", "*.local.y*ml", "*.override.y*ml", "*.test.y*ml")
 _SETTING_COMMENTS = {
     "defaults": "a new version starts beside the old one where that is safe, and a failed release returns",
     "dialect": "read and run the files as Compose does",
     "build": "build the images of each commit",
     "environments": "each has its own variables",
-    "exclude": "only the files under `stacks` are deployed",
+    "exclude": "these files are neither stacks nor the overlays of an environment",
     "stacks": "the stack's name, with which its volumes' names start, and its files",
 }
 
@@ -83,19 +86,23 @@ def inline(value: object) -> str:
     return scalar_text(value)
 
 
-def settings_text(existing: str, file: StackFile, environment: str, *, is_deployed: bool, is_alone: bool = True) -> str:
-    """Add the stack and its overlay to the text of `.stackd.yaml`. A deployed repository keeps all its other settings.
+def exclusions(repository: Repository, file: StackFile) -> list[str]:
+    """Return the patterns that leave `file` as the only stack. `*.yaml` would also hide a later environment's overlays."""
+    others = sorted(set(repository.tree.paths()) - {*file.paths, overlay_path(file)})
+    rivals = [path for path in others if "/" not in path or is_conventional(path) or is_variant(path)]
+    return [*_LAPTOP_FILES, *map(pattern_for, rivals)]
 
-    `is_alone` says that the repository has no other stack, so that a new Compose file for the laptop must not become one.
-    """
+
+def settings_text(existing: str, file: StackFile, environment: str, *, is_deployed: bool, exclude: Sequence[str] = ()) -> str:
+    """Add the stack and its overlay to the text of `.stackd.yaml`. A deployed repository keeps all its other settings."""
     root = yaml_root(existing.encode()) if existing.strip() else None
     present: dict[str, Any] = nodes.plain(root) if isinstance(root, nodes.Mapping) else {}
     wanted: dict[str, Any] = {}
     if not is_deployed:
         wanted = {"defaults": PROPOSED_DEFAULTS, "dialect": COMPOSE_DIALECT, "build": True} | present
         wanted["environments"] = {environment: {}} | present.get("environments", {})
-    if not is_deployed and is_alone:
-        wanted["exclude"] = list(dict.fromkeys((*present.get("exclude", ()), "*.yaml", "*.yml")))
+    if not is_deployed and exclude:
+        wanted["exclude"] = list(dict.fromkeys((*present.get("exclude", ()), *exclude)))
     stacks = present.get("stacks", {})
     wanted["stacks"] = stacks | {file.name: stacks.get(file.name, {}) | {"files": [*file.paths, overlay_path(file)]}}
     if isinstance(root, nodes.Mapping) and (not present or any(entry.key.column for entry in root.entries.values())):

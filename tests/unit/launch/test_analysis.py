@@ -38,9 +38,10 @@ class Launch:
 
     def deploy(self, later=None, environment="production"):
         assert not self.blocking
+        exclude = files.exclusions(self.application.repository, FILE)
         written = {
             files.OVERLAY: files.overlay_text(self.findings.values(), self.values),
-            ".stackd.yaml": files.settings_text("", FILE, environment, is_deployed=False),
+            ".stackd.yaml": files.settings_text("", FILE, environment, is_deployed=False, exclude=exclude),
         }
         tree = self.application.repository.with_files(encoded(written | (later or {}))).tree
         found = StackReader({}, named_environment=NamedEnvironment(environment)).read(tree, "other")
@@ -266,3 +267,12 @@ def test_dockerfile_with_variables_heredocs_and_windows_line_ends():
     text = 'from a as b\nENV HOME /srv\nRUN <<E\nfrom x import y\nE\nWORKDIR $HOME\nCOPY --link \\\n# why\n ["src", "./app"]\n'
     (stage,) = read_stages(text.replace("\n", "\r\n"))
     assert stage.copies == [Copy("src", "/srv/app")]
+
+
+def test_overlays_of_a_later_environment_apply():
+    later = {
+        "compose.staging.yaml": "services: {web: {ports: ['25:25']}}",
+        "compose.stackd.staging.yaml": "services: {web: {x-stackd: {route: !override 'staging.test:8000'}}}",
+    }
+    web = Launch({"web": WEB}).deploy(later, "staging")["web"]
+    assert (ports(web), [route.host for route in web.settings.routes]) == ([25], ["staging.test"])

@@ -97,7 +97,8 @@ def prepare_draft(session: Session, base: Repository) -> Draft:
         _add_ignore_rules(session, draft, replace(application, repository=draft.repository), [overlay, *encrypted])
         existing = draft.repository.text(SETTINGS_FILE)
         is_alone = not existing or len(production.configured_stacks(base.with_files(begun), own.name)) == 1
-        text = files.settings_text(existing, own, session.environment, is_deployed=session.is_deployed, is_alone=is_alone)
+        exclude = files.exclusions(base, own) if is_alone else []
+        text = files.settings_text(existing, own, session.environment, is_deployed=session.is_deployed, exclude=exclude)
         draft.files.pop(SETTINGS_FILE, None)  # it is written last, because it marks the other files as complete
         draft.files[SETTINGS_FILE] = text.encode()
     return draft
