@@ -26,6 +26,7 @@ class Site(ProgramCluster):
     def __init__(self):
         super().__init__(PROGRAMS, nodes=1)
         self.has_outage = False
+        self.answer_seconds = 0.01
         self.requests = []
         self.seen = set()
 
@@ -44,7 +45,7 @@ class Site(ProgramCluster):
         status = self.status_of(process)
         if status == 500:
             process.container.lines.append((self.simulated.view.now, b"KeyError: 'SECRET_KEY'"))
-        await asyncio.sleep(30 if process.container.image.startswith("hangs") else 0.01)
+        await asyncio.sleep(30 if process.container.image.startswith("hangs") else self.answer_seconds)
         return ReadyAnswer(path=request.path, asked_at=request.asked_at, status=status, error="" if status else "no response")
 
     def of(self, name):
@@ -127,6 +128,18 @@ def test_a_progress_deadline_in_the_file_replaces_the_minute(seconds):
         assert seconds < released.seconds < seconds + 20
 
     play(stack("app:1", ready=None), story)
+
+
+def test_a_slow_old_version_answers_before_it_is_stopped():
+    """Otherwise it would count as failing too, and the broken release would only warn."""
+    stops_first = {"deploy": {"update_config": {"order": "stop-first"}}}
+
+    async def story(site):
+        site.answer_seconds = 8
+        await site.apply(stack("errors:2", keys=stops_first), code=6)
+        assert site.images() == ["app:1"]
+
+    play(stack("app:1", keys=stops_first), story)
 
 
 def test_a_task_that_never_answers_fails_at_the_deadline():

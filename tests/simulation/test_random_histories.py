@@ -33,6 +33,9 @@ UNREACHABLE = {
     ),
     "branch: rollout.describe_failure: status.state is TaskState.RUNNING": "no simulated task runs on while it is unhealthy",
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
+    "branch: turns.give: not (not awaits_old_answers(draft, self._service))": (
+        "these programs answer no requests; tests/explore/test_ready.py has those that do"
+    ),
     "branch: updater.update: (last := draft.rollouts.get(service.id)) is not None and last.handovers": (
         "these programs have no sockets; tests/explore/test_port_guesses.py has those that do"
     ),
