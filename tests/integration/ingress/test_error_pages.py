@@ -23,7 +23,8 @@ def proxy(tmp_path_factory):
         yield proxy
 
 
-@pytest.mark.parametrize("options", [(), ("--http1.1",), ("-d", "order=1")])
+# No body over HTTP/2: if it arrives after the answer, HAProxy 2.6 cancels the stream, and curl discards the answer.
+@pytest.mark.parametrize("options", [(), ("--http1.1",), ("--http1.1", "-d", "order=1"), ("-X", "POST")])
 @pytest.mark.parametrize(("host", "page"), [("down", UNAVAILABLE), ("blocked", UNAVAILABLE), ("stopped", MAINTENANCE)])
 def test_browser_gets_a_page_and_a_time_to_retry(proxy, host, page, options):
     response = proxy.get(f"{host}.test/cart", *options, Accept="text/html,*/*")
