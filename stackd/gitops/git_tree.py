@@ -48,7 +48,7 @@ class GitTree:
         to download; without it, such mounts are not possible.
         """
         self.entries = entries
-        self._blobs = blobs
+        self.blobs = blobs
         self._root = root
         self._packing = packing
         self._sorted = sorted(entries)
@@ -99,12 +99,12 @@ class GitTree:
     def files(self, folder: str) -> GitTreeFiles:
         base = posixpath.join(self._root, folder)
         packer = FolderPacker(self, base, self._packing) if self._packing is not None else None
-        return GitTreeFiles(self.entries, self._blobs, base, packer)
+        return GitTreeFiles(self.entries, self.blobs, base, packer)
 
     def with_files(self, files: Mapping[str, bytes], packing: MountPacker | None = None) -> GitTree:
         """Return the tree of a commit that also writes these files, whose paths start at the deployed directory."""
         added = {self.from_top(path): TreeEntry("100644", blob_id(data), len(data)) for path, data in files.items()}
-        blobs = _AddedBlobs(self._blobs, {blob_id(data): data for data in files.values()})
+        blobs = _AddedBlobs(self.blobs, {blob_id(data): data for data in files.values()})
         return type(self)({**self.entries, **added}, blobs, self._root, packing or self._packing)
 
     def edits_since(self, earlier: SourceTree) -> set[str] | None:
@@ -136,7 +136,7 @@ class GitTree:
 
     def locate(self, folder: str, path: str) -> str:
         """Resolve a path relative to `folder` to a path in the commit. Raises StackdError `spec.file.escapes`."""
-        return GitTreeFiles(self.entries, self._blobs, folder).locate(path)
+        return GitTreeFiles(self.entries, self.blobs, folder).locate(path)
 
     def content_id(self, entry: TreeEntry) -> str:
         """Return git's ID of a file's content."""
@@ -147,7 +147,7 @@ class GitTree:
         return posixpath.join(self._root, folder)
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
-        return self._blobs.read_all([entry.object_id for entry in entries])
+        return self.blobs.read_all([entry.object_id for entry in entries])
 
 
 def blob_id(data: bytes) -> str:
@@ -168,7 +168,12 @@ class _AddedBlobs:
         return self._stored.read(object_id)
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
-        return map(self.read, object_ids)
+        stored = self._stored.read_all([object_id for object_id in object_ids if object_id not in self._added])
+        for object_id in object_ids:
+            if object_id in self._added:
+                yield self._added[object_id]
+            else:
+                yield next(stored)
 
 
 class FolderPacker:

@@ -15,12 +15,13 @@ from msgspec import structs
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, SpecErrors, StackdError
+from stackd.gitops.build_env_file import check_place
 from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.git import FILES
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.build_recipe import DIGITS, BuildRecipe, unbuilt_name, unsupported_keys, unused_keys, with_built_image
+from stackd.spec.build_recipe import DIGITS, BuildRecipe, EnvFile, unbuilt_name, unsupported_keys, unused_keys, with_built_image
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 from stackd.spec.resolve.built_images import built_image_name
@@ -82,7 +83,7 @@ def daemon_variable_problems(stack: LoadedStack, without_variables: Mapping[str,
     """Yield an error for each build that differs from how it reads `without_variables` of the daemon."""
     for service, build in stack.builds.items():
         if without_variables.get(service) != build:
-            message = f"cannot build {stack.spec.name}_{service}: its build section uses a variable of the daemon's environment"
+            message = f"cannot build {stack.spec.name}_{service}: its build uses a variable of the daemon's environment"
             hint = "write the value in the stack file, or commit it in .env"
             yield _problem(stack, "build.variable.daemon", message, f"{service}.build", hint)
 
@@ -112,10 +113,13 @@ def _unsupported(stack: LoadedStack) -> Iterator[Problem]:
 
 def _recipe(stack: LoadedStack, service: ServiceSpec, tree: GitTree) -> BuildRecipe:
     build = stack.builds[service.name]
+    env_file = EnvFile(path=build.env_file, text=build.env_text) if build.env_file else None
     try:
         context = tree.locate(tree.from_top(posixpath.dirname(stack.file)), build.context or ".")
         dockerfile = tree.locate(context, build.dockerfile or "Dockerfile")
         _check_exists(tree, context, dockerfile)
+        if env_file is not None:
+            check_place(tree, context, env_file)
     except StackdError as error:
         message = f"cannot build {stack.spec.name}_{service.name}: {error.message}"
         raise SpecErrors([_problem(stack, error.code, message, f"{service.name}.build", error.hint)]) from error
@@ -127,6 +131,7 @@ def _recipe(stack: LoadedStack, service: ServiceSpec, tree: GitTree) -> BuildRec
         extra_hosts=build.extra_hosts,
         network="none" if build.network == "none" else "",
         target=build.target,
+        env_file=env_file,
         platform=service.task.container.platform,
     )
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from typing import Annotated
 
 from msgspec.structs import replace
 
+from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.spec.document import BuildDocument
 from stackd.spec.stack import CONTAINER, ServiceSpec
@@ -22,6 +24,13 @@ _WITHOUT_EFFECT = frozenset({"tags", "cache_to"})
 """Keys of `build` that don't change the image."""
 
 
+class EnvFile(Record):
+    """The plain variables of a stack, as the `text` of a file at `path` in a build's context."""
+
+    path: str
+    text: str
+
+
 class BuildRecipe(Record):
     """The options of one build. `context` and `dockerfile` start at the top of the repository."""
 
@@ -33,6 +42,7 @@ class BuildRecipe(Record):
     network: str = ""
     target: str = ""
     platform: str = ""
+    env_file: Annotated[EnvFile | None, since(10)] = None
 
     def as_document(self) -> BuildDocument:
         """Return the options as a `build` section without paths."""

@@ -135,6 +135,9 @@ class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
     network: str = ""
     target: str = ""
     other_keys: tuple[str, ...] = ()
+    env_file: str = ""
+    env_text: str = ""
+    """Not keys of the section: the path and the content of `x-stackd.build_env_file`, for a source's build."""
 
 
 class UpdateDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -284,6 +287,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     unless_silent: tuple[str, ...] = ()
     finish_time: Duration | None = None
     ready: ReadyDocument | None = None
+    build_env_file: str = ""
 
     @property
     def trigger(self) -> RunSettings | None:

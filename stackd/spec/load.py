@@ -35,7 +35,7 @@ from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.read.defaults import includes_defaults, written_defaults
-from stackd.spec.resolve.built_images import builds_in, built_image_name, with_own_arguments
+from stackd.spec.resolve.built_images import builds_in, built_image_name, with_env_text, with_own_arguments
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.tree import Event, build
@@ -146,12 +146,13 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
 
 
 def source_builds_in(loaded: LoadedDocument) -> dict[str, BuildDocument]:
-    """Return the `build` sections as a source builds them, with a value for each argument."""
+    """Return the `build` sections as a source builds them, with a value for each argument, and their env files."""
     problems = PathProblems(loaded.problems, loaded.sources)
-    return {
-        name: with_own_arguments(build, f"services.{name}.build", loaded.environment, problems)
-        for name, build in builds_in(loaded.document).items()
-    }
+    builds = {}
+    for name, section in builds_in(loaded.document).items():
+        section = with_own_arguments(section, f"services.{name}.build", loaded.environment, problems)
+        builds[name] = with_env_text(section, loaded.document.services[name], loaded.environment, problems)
+    return builds
 
 
 def _says_build_is_ignored(warning: Problem) -> bool:

@@ -161,6 +161,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "update": {**deadline, **canary, **update} or None,
         "run": section.run if isinstance(section.run, str) else _record(section.run),
         "backup": _backup(section.backup) if section.backup is not None else None,
+        "build_env_file": section.build_env_file,
         "confirm": list(section.confirm),
         "route": [_route(one.value) for one in section.routes],
     }

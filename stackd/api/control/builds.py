@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, Scope, Targets
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.values import BUILDS_LEVEL, UserRole
+from stackd.spec.build_recipe import EnvFile
 
 
 class BuildsRequest(Message, frozen=True, kw_only=True):
     """Request about the builds of a source's newest commit, in `stacks` or else in all that the caller may change. With
-    `is_rebuild`, it includes those that have an image.
+    `is_rebuild`, it includes those that have an image. `level` is the feature level of the orders that the caller understands.
     """
 
     source: str
     stacks: tuple[str, ...] = ()
     is_rebuild: bool = False
+    level: int = BUILDS_LEVEL
 
 
 class BuildOrder(Message, frozen=True, kw_only=True):
@@ -34,6 +36,7 @@ class BuildOrder(Message, frozen=True, kw_only=True):
     labels: tuple[tuple[str, str], ...] = ()
     extra_hosts: tuple[str, ...] = ()
     is_rebuild: bool = False
+    env_file: EnvFile | None = None
 
 
 class BuildOrders(Message, frozen=True, kw_only=True):

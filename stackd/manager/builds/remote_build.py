@@ -25,6 +25,7 @@ from stackd.builds.commit_files import list_context
 from stackd.builds.folder import ContextFile
 from stackd.content.store import ContentStore
 from stackd.engine.state.builds import Build
+from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.git_tree import Blobs, GitTree
 from stackd.gitops.snapshot import OpenCommit
 from stackd.images.logins import RegistryLogin
@@ -83,6 +84,7 @@ class RemoteBuild:
         recipe = self.build.recipe
         with self.open_commit() as (entries, blobs):
             tree = GitTree(entries, blobs)
+            tree = await asyncio.to_thread(with_env_file, tree, recipe.context, recipe.dockerfile, recipe.env_file)
             files = await asyncio.to_thread(list_context, tree, recipe.context, recipe.dockerfile)
             order = BeginBuild(
                 subject=self.build.subject,
@@ -97,7 +99,7 @@ class RemoteBuild:
             if report.phase is not BuildPhase.RECEIVING:
                 return
             self.log.activity = f"sending the files to {self.node}"
-            batches = _batches(blobs, files, report.missing)
+            batches = _batches(tree.blobs, files, report.missing)
             while (batch := await asyncio.to_thread(next, batches, None)) is not None:
                 await self._take(batch)
 

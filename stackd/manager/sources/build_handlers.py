@@ -8,6 +8,7 @@ from stackd.api.control import builds as api
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
+from stackd.base.levels import required_level
 from stackd.engine.admit.commands.builds import build_for_result, check_may_build, check_not_promoted
 from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
@@ -54,12 +55,16 @@ class BuildHandlers:
                 self._check_host_access(build, caller)
         status = self._writer.view.source_statuses.get(source.name)
         newest = status.seen if status is not None else ""
-        orders = [_order(build, newest, is_rebuild=request.is_rebuild) for build in builds if not build.is_wanted_by_hotfix]
+        orders = [
+            _order(build, newest, request.level, is_rebuild=request.is_rebuild)
+            for build in builds
+            if not build.is_wanted_by_hotfix
+        ]
         if caller.role is UserRole.ADMIN:
             hotfixes = [build for build in wanted_builds(self._writer.view, source) if build.is_wanted_by_hotfix]
             if request.stacks:
                 hotfixes = [build for build in hotfixes if build.stack in request.stacks]
-            orders += (_order(build, build.hotfix, is_rebuild=False) for build in hotfixes)
+            orders += (_order(build, build.hotfix, request.level, is_rebuild=False) for build in hotfixes)
         return api.BuildOrders(items=tuple(orders))
 
     @handles(api.REBUILD_IMAGES)
@@ -155,8 +160,12 @@ class BuildHandlers:
         rights.check()
 
 
-def _order(build: Build, commit: str, *, is_rebuild: bool) -> api.BuildOrder:
+def _order(build: Build, commit: str, level: int, *, is_rebuild: bool) -> api.BuildOrder:
+    """Describe a build to a client of the feature `level`. Raises Refused if that would leave out one of its inputs."""
     recipe = build.recipe
+    if (required := required_level(recipe)).level > level:
+        message = f"cannot build {build.subject}: this stackd command is too old for the build's {required.field}"
+        raise Refused("build.key.unsupported", message, hint="upgrade stackd here to the version of the managers")
     return api.BuildOrder(
         build=build.key,
         attempt=build.attempt,
@@ -171,5 +180,6 @@ def _order(build: Build, commit: str, *, is_rebuild: bool) -> api.BuildOrder:
         args=recipe.args,
         labels=recipe.labels,
         extra_hosts=recipe.extra_hosts,
+        env_file=recipe.env_file,
         is_rebuild=is_rebuild or build.is_rebuild,
     )

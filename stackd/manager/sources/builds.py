@@ -9,6 +9,7 @@ from dataclasses import replace
 from msgspec import structs
 
 from stackd.base.errors import Position, Problem, SpecErrors
+from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.builds import builds_after
 from stackd.engine.admit.inputs import ReportBuilds
@@ -34,8 +35,11 @@ def match_builds(
 
     With `is_before_builds`, a hotfix lacks the images that were built for it. Raises SpecErrors.
     """
-    if view.cluster is None or view.cluster.feature_level < BUILDS_LEVEL:
-        return SourceCommit(name, _without_built_stacks(snapshot)), None
+    level = view.cluster.feature_level if view.cluster is not None else 1
+    if level < FEATURE_LEVEL:
+        snapshot = _without_newer_builds(snapshot, level)
+    if level < BUILDS_LEVEL:
+        return SourceCommit(name, snapshot), None
     if (source := view.sources.get(name)) is None:
         return SourceCommit(name, snapshot), None
     needed = needed_builds(view, source, snapshot, now)
@@ -159,12 +163,12 @@ def build_waits(commit: SourceCommit) -> Iterator[Wait]:
             yield Wait(stack=build.stack, reason=WaitReason.BUILD, image=image, why=build.subject, build=build.key)
 
 
-def _without_built_stacks(snapshot: SourceSnapshot) -> SourceSnapshot:
-    """Skip the stacks that ask for builds, in a cluster with older managers. Raises SpecErrors if none may be skipped."""
+def _without_newer_builds(snapshot: SourceSnapshot, level: int) -> SourceSnapshot:
+    """Skip the stacks whose builds need more than the cluster's feature `level`. Raises SpecErrors if none may be skipped."""
     problems = {}
     for stack in snapshot.stacks:
-        if stack.recipes:
-            message = f"cannot build the images of {stack.spec.name}: not every manager supports `build: true` yet"
+        if feature := _newer_feature(stack, level):
+            message = f"cannot build the images of {stack.spec.name}: not every manager supports {feature} yet"
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             problems[stack.spec.name] = Problem("cluster.upgrading", message, Position(stack.file), hint)
     if not problems:
@@ -172,3 +176,12 @@ def _without_built_stacks(snapshot: SourceSnapshot) -> SourceSnapshot:
     if not snapshot.settings.skips_errors:
         raise SpecErrors(problems.values())
     return without_stacks(snapshot, problems, {})
+
+
+def _newer_feature(stack: LoadedStack, level: int) -> str:
+    for recipe in stack.recipes.values():
+        if level < BUILDS_LEVEL:
+            return "`build: true`"
+        if (required := required_level(recipe)).level > level:
+            return f"a build's {required.field}"
+    return ""

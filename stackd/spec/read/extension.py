@@ -9,6 +9,7 @@ import posixpath
 
 from msgspec.structs import replace
 
+from stackd.spec.build_env import env_file_path
 from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
 from stackd.spec.document import Extension, Located, OmitDocument
@@ -68,6 +69,7 @@ def read_service_extension(value: Value) -> Extension:
         unless_silent=_unless_silent(update["unless_silent"]) if "unless_silent" in update else (),
         run=run,
         backup=backup,
+        build_env_file=fields.read("build_env_file", lambda field: field.parsed(env_file_path, ""), ""),
         omit=fields.read("omit", _omit, None),
         routes=routes,
         confirm=confirm,

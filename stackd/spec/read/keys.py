@@ -154,7 +154,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup confirm omit on_failure ready route stops_before",
+    " backup build_env_file confirm omit on_failure ready route stops_before",
     moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,

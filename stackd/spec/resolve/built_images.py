@@ -7,7 +7,9 @@ import shlex
 
 from msgspec.structs import replace
 
-from stackd.spec.document import BuildDocument, StackDocument
+from stackd.base.errors import StackdError
+from stackd.spec.build_env import plain_variables_text
+from stackd.spec.document import BuildDocument, ServiceDocument, StackDocument
 from stackd.spec.encrypted_variables import MISPLACED
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.variables import Variables
@@ -57,3 +59,32 @@ def with_own_arguments(build: BuildDocument, path: str, variables: Variables, pr
             hint = f"if it isn't secret, run `stackd secret encrypt {shlex.quote(encrypted.file)} --plain {encrypted.name}`"
             problems.error(MISPLACED, message, f"{path}.args", hint)
     return replace(build, args=args)
+
+
+def with_env_text(
+    build: BuildDocument, service: ServiceDocument, variables: Variables, problems: PathProblems
+) -> BuildDocument:
+    """Add the env file that a service asks for."""
+    if not service.extension.build_env_file:
+        return build
+    try:
+        return replace(build, env_file=service.extension.build_env_file, env_text=plain_variables_text(variables))
+    except StackdError as error:
+        key = f"{service.path}.x-stackd.build_env_file"
+        problems.error(error.code, f"{key}: {error.message}", key, error.hint)
+        return build
+
+
+def warn_of_unused_env_files(document: StackDocument, problems: PathProblems, *, source_builds: bool) -> None:
+    """Warn of each `build_env_file` that nothing writes."""
+    for service in document.services.values():
+        if not service.extension.build_env_file:
+            continue
+        key = f"{service.path}.x-stackd.build_env_file"
+        if service.build == BuildDocument():
+            message = f"{key} has no effect: the service has no build section"
+            problems.key_warning("build.key.unused", message, key, "move the key to the service that builds the image")
+        elif not source_builds:
+            message = f"{key} applies only to the builds of a git source"
+            hint = f"`apply --build` takes the context as it is, with your own {service.extension.build_env_file}"
+            problems.key_warning("build.key.unused", message, key, hint)

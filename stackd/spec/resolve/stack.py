@@ -29,7 +29,7 @@ from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
-from stackd.spec.resolve.built_images import with_prebuilt_images
+from stackd.spec.resolve.built_images import warn_of_unused_env_files, with_prebuilt_images
 from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.dialect import warn_of_dialect, with_dialect
@@ -81,6 +81,7 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     spec = with_dialect(resolver.spec(), written, around, path_problems)
     check(document, stack, path_problems, around.named_environment.suffix)
     check_canaries(spec, path_problems)
+    warn_of_unused_env_files(document, path_problems, source_builds=around.source_builds)
     if not problems.errors():
         warn_of_dialect(stack, written, around, path_problems)
     spec = with_variable_secrets(spec, Variables.of(around, problems).encrypted)

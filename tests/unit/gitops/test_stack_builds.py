@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from stackd.base.digest_encoding import encode_for_digest
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.docker_ignore import is_ignored
 from stackd.gitops.reader import StackReader
 from stackd.spec.build_recipe import is_built_name
+from stackd.spec.digest import blob_digest
 from tests.support.builders.planned_source import text_tree
 
 FILES = {
@@ -68,6 +70,23 @@ def test_each_key_that_is_not_used_gets_a_warning_at_its_line():
     ]
     assert not read(web("target: small")).warnings
     assert not read(web("cache_from: [b]") | {".stackd.yaml": "{}"}).warnings
+
+
+@pytest.mark.parametrize(
+    ("files", "inputs", "definition"),
+    [
+        ({}, "47fc4a0e715518c94bf17a8316dd9c9a", "d5c290f509a37a7414e2d69c37554785"),
+        (
+            web("args: {A: '1'}, labels: {b: c}, target: t, network: none, extra_hosts: ['h:10.0.0.1']") | {"shop/.env": "X=1"},
+            "bbc1c2ba1def94c4daf18581de897998",
+            "dfb7cf394953163db4d30616a56cd8ea",
+        ),
+    ],
+)
+def test_a_build_and_its_stack_keep_the_digests_of_version_1_3(files, inputs, definition):
+    (stack,) = read(files).stacks
+    assert list(stack.recipes) == [inputs]
+    assert blob_digest(encode_for_digest(stack.spec)) == definition
 
 
 def test_an_ignored_dockerfile_still_counts():

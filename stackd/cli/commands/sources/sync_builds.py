@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
 from stackd.api.control.builds import (
     BUILD_ORDERS,
@@ -23,6 +24,7 @@ from stackd.api.control.builds import (
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.builds.base_images import REBUILD_HINT, base_images
 from stackd.builds.commit_files import list_context
 from stackd.builds.docker import DockerBuild, build_options, run_docker
@@ -33,6 +35,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
+from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.remote import repository_of
 from stackd.images.reference import is_pulled
 from stackd.spec.document import BuildDocument
@@ -66,6 +69,7 @@ def sources_of_checkout(daemon: Daemon) -> list[str]:
 def build_missing(daemon: Daemon, environment: Mapping[str, str], requests: Sequence[BuildsRequest]) -> None:
     """Build and push what each request selects. A failure stops only its own stack, and is raised at the end."""
     failures: dict[str, StackdError] = {}
+    requests = [replace(request, level=FEATURE_LEVEL) for request in requests]
     orders = [order for request in requests for order in daemon.call(BUILD_ORDERS, request).items]
     if not orders:
         _note("There is no image to build.")
@@ -109,8 +113,9 @@ def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str])
     _note(f"Building {order.services} from commit {order.commit[:12]}")
     with tempfile.TemporaryDirectory(prefix="stackd-build-") as scratch:
         folder = BuildFolder(Path(scratch))
-        with open_commit(top, order.commit) as (tree, blobs):
-            folder.update(list_context(tree, order.context, order.dockerfile), blobs.read_all)
+        with open_commit(top, order.commit) as (committed, _):
+            tree = with_env_file(committed, order.context, order.dockerfile, order.env_file)
+            folder.update(list_context(tree, order.context, order.dockerfile), tree.blobs.read_all)
         options = _options(order)
         if order.is_rebuild:
             options += _prepare_rebuild(environment, order, folder.dockerfile.read_text(errors="replace"))

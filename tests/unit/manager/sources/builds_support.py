@@ -12,6 +12,7 @@ from stackd.api.control.builds import BUILD_ORDERS, PUSH_BUILD, BuildsRequest, P
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import (
     ApproveSource,
@@ -106,7 +107,9 @@ class Project:
 
     async def build(self, content, source="main", user=ANN, *, is_rebuild=False):
         """Do what `sync --build` does."""
-        orders = await self.calls.call(BUILD_ORDERS, BuildsRequest(source=source, is_rebuild=is_rebuild), user)
+        orders = await self.calls.call(
+            BUILD_ORDERS, BuildsRequest(source=source, is_rebuild=is_rebuild, level=FEATURE_LEVEL), user
+        )
         for order in orders.items:
             await self.calls.call(PUSH_BUILD, PushBuildRequest(build=order.build, content=content, replaces=is_rebuild), user)
         await self.poll()
