@@ -1,24 +1,21 @@
-"""The environment in which a builder runs Docker's client: the cluster's logins, and nothing of the daemon's own. Blocks."""
+"""The environment in which a builder runs Docker's client: the registry logins, and no secret of the daemon. Blocks."""
 
 from __future__ import annotations
 
 import base64
 import json
 import os
-import re
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from stackd.base.errors import NotFound, StackdError
-from stackd.builds.docker import run_docker
-from stackd.images.logins import RegistryLogin
+from stackd.builds.docker import needs_buildx, run_docker
+from stackd.images.credentials import docker_config_dir, find_credentials
+from stackd.images.logins import RegistryLogin, registry_of
 from stackd.images.reference import DEFAULT_REGISTRY
 from stackd.util.syscalls import memfd_create
-
-FIRST_CLIENT_WITH_BUILDX = 23
-"""From this version on, Docker's client reaches BuildKit only through the plugin buildx."""
 
 _DOCKER_HUB = "https://index.docker.io/v1/"
 
@@ -50,6 +47,19 @@ def client_environment(
         }
 
 
+def with_node_logins(
+    logins: Iterable[RegistryLogin], images: Iterable[str], warn: Callable[[str], None]
+) -> list[RegistryLogin]:
+    """Add the node's `docker login` for each registry of `images` that the cluster has no credentials for, as for a task."""
+    by_registry = {login.registry: login for login in logins}
+    for registry in sorted(set(map(registry_of, images)) - {""}):
+        found = find_credentials(registry, docker_config_dir(), by_registry.get(registry))
+        if found.error:
+            warn(found.error)
+        by_registry[registry] = RegistryLogin(registry=registry, user=found.user, password=found.secret, token=found.token)
+    return list(by_registry.values())
+
+
 def _auths(logins: Iterable[RegistryLogin]) -> Iterator[tuple[str, dict[str, str]]]:
     for login in logins:
         server = _DOCKER_HUB if login.registry == DEFAULT_REGISTRY else login.registry
@@ -63,12 +73,11 @@ def check_client() -> None:
     """Raise StackdError("build.client") unless this host has a Docker client that can use BuildKit."""
     with client_environment("") as environment:
         try:
-            version = re.search(r"version (\d+)", run_docker(environment, "--version"))
+            if not needs_buildx(environment):
+                return
         except NotFound:
             hint = "install the package docker-cli, docker.io or docker-ce-cli on the builder"
             raise StackdError("build.client", "the docker command is not installed", hint=hint) from None
-        if version is not None and int(version[1]) < FIRST_CLIENT_WITH_BUILDX:
-            return
         try:
             run_docker(environment, "buildx", "version")
         except StackdError:

@@ -1,4 +1,4 @@
-"""Runs `docker build`, for `apply --build`, `sync --build` and a source's builder. All functions block.
+"""Runs the commands of Docker's client that a build needs. All functions block.
 
 An image's tag is a hash of its layers and configuration. So a service is updated exactly when its image has changed, and a
 rollback finds the earlier image under its own name.
@@ -13,14 +13,11 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 
 from stackd.base.errors import NotFound, StackdError
-from stackd.spec.document import BuildDocument
 
 TAG_DIGITS = 16
 TIMEOUT_SECONDS = 60
@@ -29,68 +26,44 @@ TIMEOUT_SECONDS = 60
 MAX_LINE_BYTES = 4096
 """A longer line of a build's output is split."""
 
-
-def build_options(build: BuildDocument, platform: str) -> Iterator[str]:
-    """Yield the options of `docker build` for a `build` section, except its paths."""
-    yield from (f"--build-arg={name}" if value is None else f"--build-arg={name}={value}" for name, value in build.args.items())
-    yield from (f"--label={name}={value}" for name, value in build.labels.items())
-    yield from (f"--cache-from={image}" for image in build.cache_from)
-    yield from (f"--add-host={host}" for host in build.extra_hosts)
-    single = {"network": build.network, "target": build.target, "platform": platform}
-    yield from (f"--{option}={value}" for option, value in single.items() if value)
+FIRST_CLIENT_WITH_BUILDX = 23
+"""From this version on, Docker's client reaches BuildKit only through the plugin buildx."""
 
 
-class DockerBuild:
-    """One run of `docker build`. `subject` names what is built in messages, and `environment` is all that the client gets.
+class DockerCommands:
+    """Runs long commands, one at a time. Their output goes to `on_line`, or else to this process's stderr.
 
-    A build that `is_cancellable` has its own process group, so a terminal's Ctrl-C doesn't reach it.
+    With `is_cancellable`, each has its own process group, so a terminal's Ctrl-C doesn't reach it.
     """
 
-    def __init__(
-        self,
-        subject: str,
-        environment: Mapping[str, str],
-        *,
-        context: str,
-        dockerfile: str = "",
-        options: Sequence[str] = (),
-        is_cancellable: bool = False,
-    ) -> None:
-        self._subject = subject
+    def __init__(self, on_line: Callable[[str], None] | None, *, is_cancellable: bool) -> None:
+        self._on_line = on_line
         self._is_cancellable = is_cancellable
-        self._environment = dict(environment)
-        # With this, buildx reports an ID that the containerd image store doesn't know.
-        self._environment.pop("BUILDX_NO_DEFAULT_ATTESTATIONS", None)
-        self._arguments = [*options, "--", context]
-        if dockerfile:
-            self._arguments.insert(0, f"--file={dockerfile}")
         self._lock = threading.Lock()
         self._process: subprocess.Popen[bytes] | None = None
         self._is_cancelled = False
 
-    def run(self, on_line: Callable[[str], None] | None = None) -> str:
-        """Build the image and return its ID. Without `on_line`, Docker writes to this process's stderr.
+    def run(self, environment: Mapping[str, str], *words: str) -> int:
+        """Run a command, and return its exit status. Raises StackdError cli.build.failed or cli.docker.missing."""
+        with self._start(environment, words) as process:
+            try:
+                if process.stdout is not None:
+                    while line := process.stdout.readline(MAX_LINE_BYTES):
+                        self.say(line.decode(errors="replace").rstrip())
+                return process.wait()
+            except BaseException:
+                process.kill()
+                raise
 
-        Raises StackdError cli.build.failed or cli.docker.missing.
-        """
-        with tempfile.TemporaryDirectory() as scratch:
-            id_file = Path(scratch, "id")
-            with self._start(id_file, captures_output=on_line is not None) as process:
-                try:
-                    if on_line is not None and process.stdout is not None:
-                        while line := process.stdout.readline(MAX_LINE_BYTES):
-                            on_line(line.decode(errors="replace").rstrip())
-                    status = process.wait()
-                except BaseException:
-                    process.kill()
-                    raise
-            if status:
-                message = f"cannot build {self._subject}: docker build exited with {status}; nothing was deployed"
-                raise StackdError("cli.build.failed", message, hint="see Docker's output above")
-            return id_file.read_text().strip()
+    def say(self, line: str) -> None:
+        """Add a line to the output."""
+        if self._on_line is None:
+            sys.stderr.write(f"{line}\n")
+        else:
+            self._on_line(line)
 
     def cancel(self) -> None:
-        """Make `run` fail soon, from any thread. The engine stops a build whose client has gone."""
+        """Make this and every later command fail soon, from any thread. The engine stops a build whose client has gone."""
         assert self._is_cancellable
         with self._lock:
             self._is_cancelled = True
@@ -98,24 +71,28 @@ class DockerBuild:
                 with suppress(ProcessLookupError):  # it has just exited
                     os.killpg(self._process.pid, signal.SIGKILL)  # with its plugin
 
-    def _start(self, id_file: Path, *, captures_output: bool) -> subprocess.Popen[bytes]:
+    def _start(self, environment: Mapping[str, str], words: Sequence[str]) -> subprocess.Popen[bytes]:
         with self._lock:
             if self._is_cancelled:
-                raise StackdError("cli.build.failed", f"cannot build {self._subject}: the build was cancelled")
+                raise StackdError("cli.build.failed", "the build was cancelled")
             try:
                 self._process = subprocess.Popen(
-                    ["docker", "build", f"--iidfile={id_file}", *self._arguments],
+                    ["docker", *words],
                     stdin=subprocess.DEVNULL,
-                    stdout=subprocess.PIPE if captures_output else sys.__stderr__,
-                    stderr=subprocess.STDOUT if captures_output else None,
-                    env=self._environment,
+                    stdout=subprocess.PIPE if self._on_line else sys.__stderr__,
+                    stderr=subprocess.STDOUT if self._on_line else None,
+                    env=dict(environment),
                     start_new_session=self._is_cancellable,
                 )
             except FileNotFoundError:
-                hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"
-                message = f"cannot build {self._subject}: docker command not found"
-                raise NotFound("cli.docker.missing", message, hint=hint) from None
+                raise _missing_client() from None
             return self._process
+
+
+def needs_buildx(environment: Mapping[str, str]) -> bool:
+    """Return True if Docker's client is too new to have BuildKit built in. Raises StackdError."""
+    version = re.search(r"version (\d+)", run_docker(environment, "--version"))
+    return version is None or int(version[1]) >= FIRST_CLIENT_WITH_BUILDX
 
 
 def tag_by_content(environment: Mapping[str, str], image_id: str, image: str) -> str:
@@ -141,10 +118,14 @@ def run_docker(environment: Mapping[str, str], *words: str, seconds: float = TIM
             env=dict(environment),
         )
     except FileNotFoundError:
-        raise NotFound("cli.docker.missing", "docker command not found", hint="install the docker CLI") from None
+        raise _missing_client() from None
     except subprocess.TimeoutExpired:
         raise StackdError("cli.docker.failed", f"docker {words[0]} timed out after {seconds:g} s") from None
     if done.returncode:
         reason = " ".join(done.stderr.decode(errors="replace").split())
         raise StackdError("cli.docker.failed", f"docker {words[0]} failed: {reason}")
     return done.stdout.decode(errors="replace")
+
+
+def _missing_client() -> NotFound:
+    return NotFound("cli.docker.missing", "docker command not found", hint="install the docker CLI")

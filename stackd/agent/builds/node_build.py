@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 import secrets
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -19,14 +18,12 @@ from stackd.agent.builds.guard import HostGuard
 from stackd.agent.builds.upkeep import prune_cache, trim_cache, use_folder
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
-from stackd.api.agent.messages import LocalImagesRequest
 from stackd.base.errors import StackdError
 from stackd.base.records import decoder
-from stackd.builds.base_images import REBUILD_HINT, base_images
-from stackd.builds.client import check_client, client_environment
-from stackd.builds.docker import DockerBuild, build_options
+from stackd.builds.client import check_client, client_environment, with_node_logins
 from stackd.builds.folder import BuildFolder, ContextFile
-from stackd.images.logins import registry_of
+from stackd.builds.image_build import BuildPlan, ImageBuild
+from stackd.spec.dockerfile import fetched_images
 from stackd.util.retry import first_of, wait_event
 from stackd.util.threads import run_detached
 
@@ -45,9 +42,6 @@ GUARD_SECONDS = 0.1
 
 KEPT_LINES = 500
 """Lines of output that are kept for the leader. It misses some only if Docker writes more between two of its requests."""
-
-_STEP_DIGEST = re.compile(r"#\d+ sha256:[0-9a-f]{64}")
-"""A line that Docker 20.10 prints for each step. It would crowd out the last lines that explain a failure."""
 
 _decode_files = decoder(tuple[ContextFile, ...]).decode
 
@@ -70,6 +64,7 @@ class NodeBuild:
         self.phase = BuildPhase.RECEIVING
         self._order = order
         self._workshop = workshop
+        self._loop = asyncio.get_running_loop()
         self._run_id = secrets.token_hex(8)
         self._files: Sequence[ContextFile] = ()
         self._missing: Sequence[int] = ()
@@ -193,12 +188,12 @@ class NodeBuild:
         self._deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
         self._enter(BuildPhase.RUNNING)
         log.info("building: services=%s", self._order.subject)
-        environment = resources.enter_context(
-            client_environment(workshop.engine_address, self._order.logins, workshop.directory)
-        )
+        plan = self._plan(folder)
+        images = fetched_images(plan.read_dockerfile(), dict(self._order.recipe.args))
+        logins = await _in_thread(with_node_logins, self._order.logins, images, self._add_line_from_thread)
+        environment = resources.enter_context(client_environment(workshop.engine_address, logins, workshop.directory))
         with workshop.images.logins.also_trusting(self._order.logins):
-            options = await self._prepare_bases(folder, guard)
-            image_id = await self._run_docker(folder, options, environment, guard)
+            image_id = await self._run_docker(plan, environment, guard)
         workshop.images.own_built(image_id)
         export = partial(export_image, image_id, environment, workshop.images.data_root, workshop.directory)
         self._image = await _in_thread(export, workshop.layer_digests, guard.check_disks)
@@ -236,63 +231,25 @@ class NodeBuild:
         for piece in pieces:
             folder.write(self._files[piece.index], piece.data, is_continued=piece.is_continued)
 
-    async def _prepare_bases(self, folder: BuildFolder, guard: HostGuard) -> list[str]:
-        """Pull the base images that BuildKit can't, and return the options that follow for the build.
-
-        The engine reads a registry's private CA at each pull, but its BuildKit in Docker 20.10 only when the engine starts.
-        And `--pull` fails for an image that exists only here, so a rebuild then pulls the others one by one.
-        """
+    def _plan(self, folder: BuildFolder) -> BuildPlan:
         order = self._order
-        logins = {login.registry: login for login in order.logins}
-        with_own_ca = {login.registry for login in order.logins if login.authority}
-        images = base_images(folder.dockerfile.read_text(errors="replace"), dict(order.recipe.args))
-        local = await self._find_unpulled(images) if order.is_rebuild else []
-        private = [image for image in images if registry_of(image) in with_own_ca]
-        to_pull = private
-        if order.is_rebuild and (private or local):
-            to_pull = [image for image in images if image not in local]
-        for image in local:
-            self._add_line(f"{image} was built or loaded here, so it isn't pulled")
-        for image in to_pull:
-            self._add_line(f"fetching {image}")
-            login = logins.get(registry_of(image))
-            pull = self._workshop.images.pull_base(image, order.recipe.platform, login, is_forced=order.is_rebuild)
-            pulling = asyncio.ensure_future(pull)
-            try:
-                await self._supervise(pulling, guard)
-            finally:
-                pulling.cancel()
-            pulling.result()
-        if not order.is_rebuild:
-            return []
-        return ["--no-cache"] if private or local else ["--no-cache", "--pull"]
-
-    async def _find_unpulled(self, images: Sequence[str]) -> list[str]:
-        found = await self._workshop.images.find_local(LocalImagesRequest(tags=tuple(images)))
-        return [image.tag for image in found.images if not image.is_pulled]
-
-    async def _run_docker(
-        self, folder: BuildFolder, options: Sequence[str], environment: dict[str, str], guard: HostGuard
-    ) -> str:
-        """Run `docker build`, and return the image's ID. It has ended when this returns, unless the daemon is stopping."""
-        order = self._order
-        docker = DockerBuild(
-            order.subject,
-            environment,
-            context=str(folder.context),
-            dockerfile=str(folder.dockerfile),
-            options=["--progress=plain", *options, *build_options(order.recipe.as_document(), order.recipe.platform)],
-            is_cancellable=True,
+        return BuildPlan(
+            subject=order.subject,
+            context=str(folder.context.absolute()),
+            dockerfile=str(folder.dockerfile.absolute()),
+            section=order.recipe.as_document(),
+            platform=order.recipe.platform,
+            is_rebuild=order.is_rebuild,
+            private_registries={login.registry for login in order.logins if login.authority},
         )
-        loop = asyncio.get_running_loop()
 
-        def on_line(line: str) -> None:
-            if not _STEP_DIGEST.fullmatch(line):
-                loop.call_soon_threadsafe(self._add_line, line)
-
-        running = asyncio.wrap_future(run_detached(partial(docker.run, on_line), "docker build"))
+    async def _run_docker(self, plan: BuildPlan, environment: dict[str, str], guard: HostGuard) -> str:
+        """Run Docker, and return the image's ID. It has ended when this returns, unless the daemon is stopping."""
+        docker = ImageBuild(plan, environment, self._add_line_from_thread, is_cancellable=True)
         try:
-            await self._supervise(running, guard)
+            async with self._workshop.images.adding(docker.base_images, is_pushed=False):
+                running = asyncio.wrap_future(run_detached(docker.run, "docker build"))
+                await self._supervise(running, guard)
         except StackdError as error:
             docker.cancel()
             await asyncio.gather(running, return_exceptions=True)
@@ -305,8 +262,9 @@ class NodeBuild:
             return running.result()
         except StackdError as error:
             await _in_thread(check_client)  # which names a missing program
-            hint = REBUILD_HINT if "--pull" in options else None
-            raise StackdError("build.failed", "docker build failed", hint=hint) from error
+            if error.code != "cli.build.failed":
+                raise
+            raise StackdError("build.failed", "docker build failed") from error
 
     async def _supervise(self, running: asyncio.Future[T], guard: HostGuard) -> None:
         """Wait for Docker. Raises StackdError if it must be stopped."""
@@ -319,6 +277,9 @@ class NodeBuild:
             guard.check_memory()
             guard.check_disks()
             await asyncio.wait([running], timeout=GUARD_SECONDS)
+
+    def _add_line_from_thread(self, line: str) -> None:
+        self._loop.call_soon_threadsafe(self._add_line, line)
 
     def _add_line(self, line: str) -> None:
         self._lines.append(line)

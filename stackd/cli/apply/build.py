@@ -13,13 +13,15 @@ import msgspec
 from stackd.api.control.images import PUSH_IMAGES, PUSHED_IMAGES, PushImagesRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.builds.docker import DockerBuild, build_options, tag_by_content
+from stackd.builds.docker import tag_by_content
+from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.interfaces import Cluster, User
 from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.stack_loading import StackFile
 from stackd.images.reference import normalize_image_name
 from stackd.spec.build_recipe import unsupported_keys
+from stackd.spec.dockerfile import DEFAULT_NAMES
 from stackd.spec.document import BuildDocument
 from stackd.spec.stack import CONTAINER, ServiceSpec
 
@@ -64,20 +66,19 @@ def _built(file: StackFile, service: ServiceSpec, variables: Mapping[str, str], 
     container, build = service.task.container, file.loaded.builds[service.name]
     name = f"{file.spec.name}_{service.name}"
     user.note(f"Building {name}")
-    image_id = _run_build(variables, name, build, file.folder, container.platform)
+    image_id = ImageBuild(_plan(name, build, file.folder, container.platform), variables).run()
     image = tag_by_content(variables, image_id, container.image)
     container = msgspec.structs.replace(container, image=image, pull_policy="")  # no registry has this name
     task = msgspec.structs.replace(service.task, container=container, executor=service.task.executor or CONTAINER)
     return msgspec.structs.replace(service, task=task)
 
 
-def _run_build(variables: Mapping[str, str], service: str, build: BuildDocument, folder: str, platform: str) -> str:
-    """Run `docker build`, with its output on stderr, and return the image's ID."""
+def _plan(service: str, build: BuildDocument, folder: str, platform: str) -> BuildPlan:
     context = build.context
     dockerfile = build.dockerfile
     if not _REMOTE_CONTEXT.match(context):
         context = os.path.abspath(os.path.join(folder, os.path.expanduser(context)))
-        if dockerfile:
+        present = (name for name in DEFAULT_NAMES if os.path.exists(os.path.join(context, name)))
+        if dockerfile := dockerfile or next(present, ""):
             dockerfile = os.path.join(context, dockerfile)
-    options = list(build_options(build, platform))
-    return DockerBuild(service, variables, context=context, dockerfile=dockerfile, options=options).run()
+    return BuildPlan(subject=service, context=context, dockerfile=dockerfile, section=build, platform=platform)

@@ -32,7 +32,7 @@ def test_docker_gets_no_option_from_an_image_or_a_build_setting(tmp_path):
         export_from_docker(variables, OPTION, archive)
 
     calls = (tmp_path / "docker.calls").read_text().splitlines()
-    assert [call.split()[0] for call in calls] == ["build", "image", "tag", "save"]
+    assert [call.split()[0] for call in calls] == ["--version", "build", "image", "tag", "save"]
     assert [call for call in calls if f" {OPTION}" in call.partition(" -- ")[0]] == []
 
 

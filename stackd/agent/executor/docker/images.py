@@ -20,14 +20,13 @@ from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.image_cache import DockerImageCache
 from stackd.agent.executor.docker.local_images import DockerLocalImages
 from stackd.agent.executor.docker.present_layers import count_present_layers
-from stackd.agent.executor.docker.registry_logins import DockerLogins, docker_credentials
+from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
-from stackd.images.logins import RegistryLogin
 from stackd.images.model import parse_platform
 from stackd.spec.stack import ContainerSpec
 
@@ -54,6 +53,7 @@ class DockerImages:
         self._local = DockerLocalImages(engine, data_id)
         self.collector = ImageCollector(self._cache, self._local.keep_only)
         self.added = self._cache.added
+        self.adding = self._cache.adding
         self.own_built = self._cache.own_built
 
     @property
@@ -70,13 +70,6 @@ class DockerImages:
                 await asyncio.wrap_future(self._engine.pull(image, platform, self.logins.credentials(image)))
 
         return asyncio.run_coroutine_threadsafe(pull(), asyncio.get_running_loop())
-
-    async def pull_base(self, image: str, platform: str, login: RegistryLogin | None, *, is_forced: bool) -> None:
-        """Pull an image that a build starts from, unless Docker has it. Raises StackdError."""
-        with translate_errors("agent.docker.image"):
-            if is_forced or not await asyncio.wrap_future(self._engine.image_id(image)):
-                async with self._cache.adding((image,), is_pushed=False):
-                    await asyncio.wrap_future(self._engine.pull(image, platform, docker_credentials(login)))
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return await self._local.find(request)

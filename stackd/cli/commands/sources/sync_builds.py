@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import tempfile
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -25,10 +24,10 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.builds.base_images import REBUILD_HINT, base_images
 from stackd.builds.commit_files import list_context
-from stackd.builds.docker import DockerBuild, build_options, run_docker
+from stackd.builds.docker import run_docker
 from stackd.builds.folder import BuildFolder
+from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon
@@ -37,13 +36,10 @@ from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.remote import repository_of
-from stackd.images.reference import is_pulled
 from stackd.spec.document import BuildDocument
 
 LINES_KEPT = 20
 """Number of lines of a failed build's output that the cluster is told."""
-
-PULL_SECONDS = 3600
 
 _FAULTS_OF_THE_COMMIT = ("cli.build.failed", "build.context.", "spec.file.", "image.platform")
 
@@ -116,45 +112,10 @@ def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str])
         with open_commit(top, order.commit) as (committed, _):
             tree = with_env_file(committed, order.context, order.dockerfile, order.env_file)
             folder.update(list_context(tree, order.context, order.dockerfile), tree.blobs.read_all)
-        options = _options(order)
-        if order.is_rebuild:
-            options += _prepare_rebuild(environment, order, folder.dockerfile.read_text(errors="replace"))
-        build = DockerBuild(
-            order.services, environment, context=str(folder.context), dockerfile=str(folder.dockerfile), options=options
-        )
-        try:
-            return build.run(show)
-        except StackdError as error:
-            if "--pull" in options:
-                error.hint = f"{error.hint}; {REBUILD_HINT}"
-            raise
+        return ImageBuild(_plan(order, folder), environment, show).run()
 
 
-def _prepare_rebuild(environment: Mapping[str, str], order: BuildOrder, dockerfile: str) -> list[str]:
-    """Return the options of a rebuild. `--pull` fails for a base image that exists only here, so the others are then pulled."""
-    images = base_images(dockerfile, dict(order.args))
-    local = [image for image in images if _is_only_local(environment, image)]
-    if not local:
-        return ["--no-cache", "--pull"]
-    platform = [f"--platform={order.platform}"] if order.platform else []
-    for image in images:
-        if image in local:
-            _note(f"{image} was built or loaded here, so it isn't pulled")
-        else:
-            _note(f"Pulling {image}")
-            run_docker(environment, "pull", *platform, "--", image, seconds=PULL_SECONDS)
-    return ["--no-cache"]
-
-
-def _is_only_local(environment: Mapping[str, str], image: str) -> bool:
-    try:
-        (inspected,) = json.loads(run_docker(environment, "image", "inspect", "--", image))
-    except StackdError:
-        return False  # Docker doesn't have it
-    return not is_pulled(image, inspected)
-
-
-def _options(order: BuildOrder) -> list[str]:
+def _plan(order: BuildOrder, folder: BuildFolder) -> BuildPlan:
     section = BuildDocument(
         args=dict(order.args),
         labels=dict(order.labels),
@@ -162,7 +123,14 @@ def _options(order: BuildOrder) -> list[str]:
         network=order.network,
         target=order.target,
     )
-    return list(build_options(section, order.platform))
+    return BuildPlan(
+        subject=order.services,
+        context=str(folder.context),
+        dockerfile=str(folder.dockerfile),
+        section=section,
+        platform=order.platform,
+        is_rebuild=order.is_rebuild,
+    )
 
 
 def _push(daemon: Daemon, environment: Mapping[str, str], order: BuildOrder, image_id: str) -> None:

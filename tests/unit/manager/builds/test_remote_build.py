@@ -44,7 +44,11 @@ class Bench:
         self.store = ContentStore(home / "content")
         self.messages = []
         images = SimpleNamespace(
-            data_root="", logins=DockerLogins("id", home / "certs"), own_built=print, expect_built=lambda *_: None
+            data_root="",
+            logins=DockerLogins("id", home / "certs"),
+            adding=lambda *_, **__: nullcontext(),
+            own_built=print,
+            expect_built=lambda *_: None,
         )
         self.builder = NodeBuilder(images, "unix:///engine", home / "builds", group)
 
@@ -125,6 +129,21 @@ def test_the_client_gets_the_logins_of_the_cluster_and_no_variable_of_the_daemon
             assert json.loads(remote.log.lines[0])["auths"] == {"https://index.docker.io/v1/": {"auth": "YW5uOnB3"}}
             assert "swordfish" not in "".join(remote.log.lines)
             assert not [path for path in (node.home / "builds").rglob("config.json") if not path.is_symlink()]
+
+    asyncio.run(main())
+
+
+def test_the_nodes_login_is_used_for_a_base_image_unless_the_cluster_has_credentials(bench, tmp_path, monkeypatch):
+    of_node = {"auth": "bm9kZTpwdw=="}
+    (tmp_path / "config.json").write_text(json.dumps({"auths": dict.fromkeys(("a.test", "b.test", "unused.test"), of_node)}))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+
+    async def main():
+        async with bench() as node:
+            script = 'exec cat "$DOCKER_CONFIG/config.json"\nFROM a.test/base\nFROM b.test/base'
+            remote = node.remote("a", script, logins=(RegistryLogin(registry="b.test", user="ann", password="pw"),))
+            await remote.run()
+            assert json.loads(remote.log.lines[0])["auths"] == {"a.test": of_node, "b.test": {"auth": "YW5uOnB3"}}
 
     asyncio.run(main())
 

@@ -96,7 +96,7 @@ def test_a_commit_of_another_user_is_fetched(repository, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("first", "pulled"), [("own:1", "alpine:3"), ("debian:12", "everything")])
 def test_a_rebuild_pulls_the_base_images_except_one_that_exists_only_here(repository, tmp_path, first, pulled):
-    commit = repository.commit({"Dockerfile": f"FROM {first}\nFROM alpine:3\n"})
+    commit = repository.commit({"Dockerfile": f"FROM {first}\nCOPY --from=alpine:3 / /\n"})
     cluster = Cluster(commit, "shop", is_rebuild=True)
     build(cluster, tmp_path)
     assert (tmp_path / "image.pulled").read_text().split() == [pulled]

@@ -1,0 +1,164 @@
+"""Builds one image with Docker's client, for a source's builder, `sync --build` and `apply --build` (design/085). Blocks."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import tempfile
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from stackd.base.errors import NotFound, StackdError
+from stackd.builds.docker import DockerCommands, needs_buildx, run_docker
+from stackd.images.logins import registry_of
+from stackd.images.reference import is_pulled
+from stackd.spec.dockerfile import base_images
+from stackd.spec.document import BuildDocument
+
+PULL_HINT = "the base images are pulled again; if no registry has one, update it in this Docker, and change the Dockerfile"
+"""Some versions of the containerd image store don't record that an image was built locally."""
+
+_BUILDKIT_NETWORKS = ("", "default", "none", "host")
+
+_STEP_DIGEST = re.compile(r"#\d+ sha256:[0-9a-f]{64}")
+"""A line that Docker 20.10 prints for each step. It would crowd out the last lines that explain a failure."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BuildPlan:
+    """The input of one build. `subject` names it in messages, and `section` has its options.
+
+    - `context`, `dockerfile`: absolute paths, or else a URL and an optional path within it.
+    - `is_rebuild`: use no cache, and look for newer base images.
+    - `private_registries`: those with their own CA. The engine reads it at each pull, but its BuildKit in Docker 20.10 only
+      when the engine starts.
+    """
+
+    subject: str
+    context: str
+    dockerfile: str
+    section: BuildDocument
+    platform: str = ""
+    is_rebuild: bool = False
+    private_registries: Collection[str] = ()
+
+    def read_dockerfile(self) -> str:
+        """Return the Dockerfile's text, or "" if it is remote or unreadable, which Docker then reports."""
+        if os.path.isabs(self.context):
+            with suppress(OSError):
+                return Path(self.dockerfile).read_bytes().decode(errors="surrogateescape")
+        return ""
+
+    def arguments(self, environment: Mapping[str, str]) -> dict[str, str]:
+        """Return the build's arguments. Docker takes one without a value from its `environment`."""
+        written = {name: value for name, value in self.section.args.items() if value is not None}
+        return {name: environment[name] for name in self.section.args if name in environment} | written
+
+
+class ImageBuild:
+    """One run of a plan. `environment` is all that the client gets. Without `on_line`, it writes to this process's stderr."""
+
+    def __init__(
+        self,
+        plan: BuildPlan,
+        environment: Mapping[str, str],
+        on_line: Callable[[str], None] | None = None,
+        *,
+        is_cancellable: bool = False,
+    ) -> None:
+        self._plan = plan
+        self._on_line = on_line
+        self._environment = dict(environment)
+        # With this, buildx reports an ID that the containerd image store doesn't know.
+        self._environment.pop("BUILDX_NO_DEFAULT_ATTESTATIONS", None)
+        self._commands = DockerCommands(self._take_line if on_line else None, is_cancellable=is_cancellable)
+        self.cancel = self._commands.cancel
+        names = base_images(plan.read_dockerfile(), plan.arguments(environment), plan.section.target)
+        self.base_images = [name for name in names if registry_of(name)]
+        """The images that the build may pull."""
+
+    def run(self) -> str:
+        """Build the image, and return its ID. Raises StackdError cli.build.failed, cli.docker.failed or cli.docker.missing."""
+        try:
+            self._choose_buildkit()
+            options = self._prepare_bases()
+            with tempfile.TemporaryDirectory() as scratch:
+                return self._build(Path(scratch), options)
+        except NotFound as error:
+            hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"
+            raise NotFound(error.code, f"cannot build {self._plan.subject}: {error.message}", hint=hint) from None
+
+    def _choose_buildkit(self) -> None:
+        """Switch BuildKit on in an old client, unless the user has chosen. A newer one uses it whenever it has buildx."""
+        if self._environment.get("DOCKER_BUILDKIT") or self._plan.section.network not in _BUILDKIT_NETWORKS:
+            return
+        if not needs_buildx(self._environment):
+            self._environment["DOCKER_BUILDKIT"] = "1"
+
+    def _prepare_bases(self) -> list[str]:
+        """Pull the base images that BuildKit can't, and return the options that follow for the build."""
+        plan = self._plan
+        private = [image for image in self.base_images if registry_of(image) in plan.private_registries]
+        if not plan.is_rebuild:
+            for image in private:
+                if not self._inspect(image):
+                    self._pull(image, plan.platform)
+            return []
+        present = {image: details for image in self.base_images if (details := self._inspect(image))}
+        local = [image for image, details in present.items() if not is_pulled(image, details)]
+        buildkit_pulls = not (private or local)  # --pull fails for these
+        for image in self.base_images:
+            if image in local:
+                self._commands.say(f"{image} was built or loaded here, so it isn't pulled")
+            elif not buildkit_pulls:
+                self._pull(image, plan.platform)
+            elif image in present:  # --pull leaves Docker's tag behind, and the next build would return to it
+                self._pull(image, f"{present[image]['Os']}/{present[image]['Architecture']}")
+        return ["--pull"] if buildkit_pulls else []
+
+    def _inspect(self, image: str) -> dict[str, Any]:
+        """Return Docker's details of an image, or none if it doesn't have it."""
+        try:
+            return dict(json.loads(run_docker(self._environment, "image", "inspect", "--", image))[0])
+        except StackdError:
+            return {}
+
+    def _pull(self, image: str, platform: str) -> None:
+        self._commands.say(f"fetching {image}")
+        options = [f"--platform={platform}"] if platform else []
+        if self._commands.run(self._environment, "pull", *options, "--", image):
+            message = f"cannot build {self._plan.subject}: docker pull failed for its base image {image}"
+            raise StackdError("cli.docker.failed", message, hint=PULL_HINT if self._plan.is_rebuild else None)
+
+    def _build(self, scratch: Path, pull_options: list[str]) -> str:
+        plan = self._plan
+        id_file = scratch / "id"
+        options = [f"--iidfile={id_file}"]
+        if plan.dockerfile:
+            options.append(f"--file={plan.dockerfile}")
+        options += [*pull_options, *_build_options(plan)]
+        if status := self._commands.run(self._environment, "build", *options, "--", plan.context):
+            message = f"cannot build {plan.subject}: docker build exited with {status}; nothing was deployed"
+            raise StackdError("cli.build.failed", message, hint="see Docker's output above")
+        return id_file.read_text().strip()
+
+    def _take_line(self, line: str) -> None:
+        if self._on_line is not None and not _STEP_DIGEST.fullmatch(line):
+            self._on_line(line)
+
+
+def _build_options(plan: BuildPlan) -> Iterator[str]:
+    """Yield the options of `docker build`, except its paths."""
+    build = plan.section
+    yield from (f"--build-arg={name}" if value is None else f"--build-arg={name}={value}" for name, value in build.args.items())
+    yield from (f"--label={name}={value}" for name, value in build.labels.items())
+    yield from (f"--cache-from={image}" for image in build.cache_from)
+    yield from (f"--add-host={host}" for host in build.extra_hosts)
+    single = {"network": build.network, "target": build.target, "platform": plan.platform}
+    yield from (f"--{option}={value}" for option, value in single.items() if value)
+    if plan.is_rebuild:
+        yield "--no-cache"

@@ -1,0 +1,181 @@
+"""Finds and replaces the images that a Dockerfile starts from or copies from. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+DEFAULT_NAMES = ("Dockerfile", "dockerfile")
+"""The files that Docker looks for, in this order."""
+
+_MAX_VALUE_CHARACTERS = 4096
+"""Length at which a variable's value is cut. Each ARG can double the one before."""
+
+_DIRECTIVE = re.compile(r"#\s*(\w+)\s*=\s*(\S+)\s*")
+_VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::?-(?P<default>[^}]{0,255}))?\})")
+_OTHER_IMAGE = re.compile(r"(?:--|[,=])from=([^\s,]+)")
+_WORD = re.compile(r"\S+")
+_SHELL_WORD = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
+_HERE_DOCUMENT = re.compile(r"\d*<<-?([^<]+)")
+
+
+class _Instruction(NamedTuple):
+    """An instruction with its continuations joined, and the indexes of its `lines`."""
+
+    text: str
+    lines: range
+
+
+class _Use(NamedTuple):
+    """The `name` of an image or stage, and the `span` of the instruction's text that stands for it."""
+
+    name: str
+    instruction: _Instruction
+    span: tuple[int, int]
+
+
+@dataclass
+class _Stage:
+    name: str
+    base: _Use
+    copied: list[_Use] = field(default_factory=list)
+
+
+def base_images(dockerfile: str, arguments: Mapping[str, str], target: str | None = None) -> list[str]:
+    """Return the images in FROM, `COPY --from` and `RUN --mount`, given the build's arguments.
+
+    With a `target`, only the stages that it needs count, and "" is the last one. Names with a variable that only BuildKit
+    knows are left out.
+    """
+    names = (use.name for use in _image_uses(dockerfile, arguments, target))
+    return [name for name in dict.fromkeys(names) if "$" not in name]
+
+
+def fetched_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
+    """Return every image that BuildKit may ask a registry for, with "x" for each variable that only it knows."""
+    names = [_VARIABLE.sub("x", use.name) for use in _image_uses(dockerfile, arguments, None)]
+    if frontend := _directives(_lines(dockerfile)).get("syntax"):
+        names.append(frontend)
+    return names
+
+
+def replace_images(dockerfile: str, arguments: Mapping[str, str], replacements: Mapping[str, str]) -> str:
+    """Return a Dockerfile with other names for some of its `base_images`. The other instructions keep their line numbers."""
+    texts: dict[_Instruction, str] = {}
+    for use in reversed(_image_uses(dockerfile, arguments, None)):
+        if use.name in replacements:
+            text = texts.get(use.instruction, use.instruction.text)
+            start, end = use.span
+            texts[use.instruction] = text[:start] + replacements[use.name] + text[end:]
+    lines = _lines(dockerfile)
+    for instruction, text in texts.items():
+        for index in instruction.lines:
+            lines[index] = ""
+        lines[instruction.lines[-1]] = text  # a here-document must follow directly
+    return "\n".join(lines)
+
+
+def _image_uses(dockerfile: str, arguments: Mapping[str, str], target: str | None) -> list[_Use]:
+    """Return the places that name an image and no stage, in the order of the file."""
+    stages = _read_stages(dockerfile, arguments)
+    if not stages:
+        return []
+    indexes = {str(index): index for index in range(len(stages))}
+    indexes |= {stage.name: index for index, stage in enumerate(stages) if stage.name}
+    pending = list(range(len(stages)))
+    if target is not None:
+        pending = [indexes.get(target.lower(), len(stages) - 1)]
+    seen = set(pending)
+    images = []
+    while pending:
+        index = pending.pop()
+        stage = stages[index]
+        for use in (stage.base, *stage.copied):
+            other = indexes.get(use.name.lower())
+            if other is None or (use is stage.base and other >= index):  # FROM sees only earlier stages
+                images.append(use)
+            elif other not in seen:
+                seen.add(other)
+                pending.append(other)
+    images.sort(key=lambda use: (use.instruction.lines.start, use.span))
+    return [use for use in images if use.name not in ("", "scratch")]
+
+
+def _read_stages(dockerfile: str, arguments: Mapping[str, str]) -> list[_Stage]:
+    variables: dict[str, str] = {}
+    stages: list[_Stage] = []
+    for instruction in _instructions(_lines(dockerfile)):
+        command, *words = _WORD.finditer(instruction.text)
+        first = next((word for word in words if not word[0].startswith("--")), None)
+        if first is None:
+            continue
+        operands = instruction.text[first.start() :].split()
+        match command[0].upper():
+            case "ARG" if not stages:
+                for name, _, default in (operand.partition("=") for operand in operands):
+                    variables[name] = arguments.get(name, _expand(default, variables))
+            case "FROM":
+                base = _Use(_expand(first[0], variables), instruction, first.span())
+                stages.append(_Stage("".join(operands[2:3]).lower(), base))
+            case "COPY" | "RUN" if stages:
+                for found in _OTHER_IMAGE.finditer(instruction.text, 0, first.start()):
+                    stages[-1].copied.append(_Use(_expand(found[1], variables), instruction, found.span(1)))
+    return stages
+
+
+def _lines(dockerfile: str) -> list[str]:
+    return dockerfile.removeprefix("\ufeff").split("\n")
+
+
+def _directives(lines: list[str]) -> dict[str, str]:
+    directives = {}
+    for line in lines:
+        found = _DIRECTIVE.fullmatch(line)
+        if found is None:
+            break
+        directives[found[1].lower()] = found[2]
+    return directives
+
+
+def _instructions(lines: list[str]) -> Iterator[_Instruction]:
+    """Yield the instructions, without comments and the bodies of here-documents."""
+    escape = _directives(lines).get("escape", "\\")
+    last_indexes = {line.strip(): index for index, line in enumerate(lines)}
+    parts: list[str] = []
+    delimiters: list[str] = []
+    start = 0
+    for index, line in enumerate(map(str.rstrip, lines)):
+        if delimiters:
+            if line.strip() == delimiters[0]:
+                del delimiters[0]
+            continue
+        if not line or line.lstrip().startswith("#"):
+            continue
+        if not parts:
+            start = index
+        parts.append(line.removesuffix(escape))
+        if line.endswith(escape):
+            continue
+        text = "".join(parts)
+        parts = []
+        yield _Instruction(text, range(start, index + 1))
+        delimiters = [word for word in _delimiters(text) if last_indexes.get(word, 0) > index]
+
+
+def _delimiters(instruction: str) -> Iterator[str]:
+    for word in _SHELL_WORD.findall(instruction):
+        if found := _HERE_DOCUMENT.fullmatch(word):
+            yield found[1].strip("\"'")
+
+
+def _expand(text: str, variables: Mapping[str, str]) -> str:
+    def value_of(found: re.Match[str]) -> str:
+        value = variables.get(found["bare"] or found["name"])
+        if not value and found["default"] is not None:
+            return found["default"]
+        return found[0] if value is None else value
+
+    unquoted = re.sub("[\"']", "", text[:_MAX_VALUE_CHARACTERS])
+    return _VARIABLE.sub(value_of, unquoted)[:_MAX_VALUE_CHARACTERS]

@@ -1,0 +1,61 @@
+"""Tests of the commands that every kind of build gives to Docker, with a script in its place."""
+
+import pytest
+
+from stackd.builds.image_build import BuildPlan, ImageBuild
+from stackd.spec.document import BuildDocument
+
+OLD = "sha256:" + "1" * 64
+
+DOCKER = f"""#!/bin/sh
+case $1 in
+--version) echo "Docker version ${{VERSION:-28}}.0" ;;
+image) case $4 in
+  own:1) echo '[{{"RepoDigests": []}}]' ;;
+  pulled:1) echo '[{{"RepoDigests": ["pulled@{OLD}"], "Os": "linux", "Architecture": "amd64"}}]' ;;
+  *) exit 1 ;;
+  esac ;;
+pull) echo "$@" ;;
+build) echo sha256:1 >"${{2#--iidfile=}}"; /bin/cat "${{3#--file=}}"*; shift 3; echo "buildkit=$DOCKER_BUILDKIT $*" ;;
+esac
+"""
+
+
+@pytest.fixture
+def build(tmp_path):
+    """Provide a function that builds a Dockerfile, and returns the lines of output."""
+    (tmp_path / "docker").write_text(DOCKER)
+    (tmp_path / "docker").chmod(0o755)
+
+    def run(dockerfile="", variables=(), **fields):
+        (tmp_path / "Dockerfile").write_text(dockerfile)
+        fields.setdefault("section", BuildDocument())
+        plan = BuildPlan(subject="web", context=str(tmp_path), dockerfile=str(tmp_path / "Dockerfile"), **fields)
+        lines = []
+        ImageBuild(plan, {"PATH": str(tmp_path), **dict(variables)}, lines.append).run()
+        return lines
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("variables", "network", "chosen"),
+    [
+        ({"VERSION": "20"}, "", "1"),
+        ({"VERSION": "20", "DOCKER_BUILDKIT": "0"}, "", "0"),
+        ({"VERSION": "20"}, "only-the-classic-builder-joins-this", ""),
+        ({"VERSION": "28"}, "", ""),
+    ],
+)
+def test_buildkit_is_switched_on_only_where_that_cannot_break_the_build(build, variables, network, chosen):
+    assert build(variables=variables, section=BuildDocument(network=network))[-1].startswith(f"buildkit={chosen} ")
+
+
+def test_a_rebuild_renews_dockers_tag_so_that_the_next_build_keeps_the_patch(build):
+    lines = build("FROM pulled:1\nCOPY --from=absent:1 / /\n", is_rebuild=True)
+    assert [line for line in lines if line.startswith("pull ")] == ["pull --platform=linux/amd64 -- pulled:1"]
+    assert "--pull --no-cache" in lines[-1]
+
+
+def test_the_engine_pulls_a_missing_image_from_a_registry_with_its_own_ca(build):
+    assert "pull -- a.test/base" in build("FROM a.test/base\n", private_registries={"a.test"})
