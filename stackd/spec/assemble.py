@@ -18,6 +18,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.spec import compose_dialect, dotenv, encrypted
 from stackd.spec import environment as variables
+from stackd.spec.commit_id import COMMIT_MARKER
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
@@ -26,7 +27,7 @@ from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, i
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
-from stackd.spec.misplaced_variables import report_misplaced
+from stackd.spec.misplaced_variables import report_misplaced, report_misplaced_commit
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
@@ -191,7 +192,11 @@ class _Assembler:
             secret.assume_not_empty(value)
         if secret:
             report_misplaced(root, secret, self._problems)
-        self.interpolated.update((name, value) for name, value in environment.used.items() if not secret.used_in(value))
+        if any(COMMIT_MARKER in value for value in environment.used.values()):
+            report_misplaced_commit(root, self._problems)
+        for name, value in environment.used.items():
+            if value != COMMIT_MARKER and not secret.used_in(value):
+                self.interpolated.add((name, value))
         if self._as_compose:
             compose_dialect.drop_repeated_items(root)
             compose_dialect.split_mount_options(root)

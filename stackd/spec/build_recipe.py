@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
+from stackd.spec.commit_id import COMMIT_MARKER, replace_in_pairs
 from stackd.spec.document import BuildDocument
 from stackd.spec.stack import CONTAINER, ServiceSpec
 
@@ -43,6 +44,24 @@ class BuildRecipe(Record):
     target: str = ""
     platform: str = ""
     env_file: Annotated[EnvFile | None, since(10)] = None
+    commit: Annotated[str, since(10)] = ""
+    """The value of `${STACKD_COMMIT}`, if the build uses it. It isn't among the inputs."""
+
+    def for_commit(self, commit: str) -> BuildRecipe:
+        """Return the recipe with a `commit`, if that makes a difference."""
+        recipe = replace(self, commit=commit)
+        return self if recipe.filled() == self else recipe
+
+    def filled(self) -> BuildRecipe:
+        """Return the recipe as Docker gets it, with the ID of its `commit` in place of the marker."""
+        if not self.commit:
+            return self
+        env_file = self.env_file
+        if env_file is not None:
+            env_file = replace(env_file, text=env_file.text.replace(COMMIT_MARKER, self.commit))
+        args = replace_in_pairs(self.args, COMMIT_MARKER, self.commit)
+        labels = replace_in_pairs(self.labels, COMMIT_MARKER, self.commit)
+        return replace(self, args=args, labels=labels, env_file=env_file, commit="")
 
     def as_document(self) -> BuildDocument:
         """Return the options as a `build` section without paths."""

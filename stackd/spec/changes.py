@@ -16,6 +16,7 @@ import msgspec
 from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
+from stackd.spec.commit_id import without_commit
 from stackd.spec.image_pin import NO_PIN, pin_of
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import ServiceSettings, TaskSpec
@@ -227,6 +228,8 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
 
     A changed image digest or ID is reported as one change of the image, unless the image name changed too.
     """
+    if isinstance(before, TaskSpec) and isinstance(after, TaskSpec):
+        before, after = _without_incidental_commits(before, after)
     found = _differences("", before or {}, after or {})
     pins = [change for change in found if change[0].startswith(_IMAGE_PIN_FIELDS)]
     if not pins:
@@ -239,6 +242,13 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
     old_build, new_build = old_pin.difference(new_pin) or ("", "recorded on other nodes")
     others.insert(found.index(pins[0]), ("container.image", old_build, new_build))
     return others
+
+
+def _without_incidental_commits(before: TaskSpec, after: TaskSpec) -> tuple[TaskSpec, TaskSpec]:
+    """Leave out the commits' IDs, which follow from any other difference."""
+    if without_commit(before) == without_commit(after):
+        return before, after
+    return without_commit(before), without_commit(after)
 
 
 def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str]]:

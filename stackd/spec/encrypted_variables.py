@@ -61,7 +61,9 @@ class EncryptedVariable(NamedTuple):
 class EncryptedVariables:
     """The encrypted env files that one stack has read, and the placeholders that stand for their values."""
 
-    def __init__(self) -> None:
+    def __init__(self, built_in: Mapping[str, str] | None = None) -> None:
+        """Start without files. Their plain values may refer to the `built_in` variables."""
+        self._built_in = built_in
         self.misplaced: set[EncryptedVariable] = set()
         self._files: dict[str, VariableFile] = {}
         self._values: dict[str, dict[str, str]] = {}
@@ -83,7 +85,7 @@ class EncryptedVariables:
         self._files[label] = VariableFile(path=text.file, label=label, data=text.text, outer=pairs(outer))
         readable = "\n".join(self._readable(line, text.file, label) for line in _lines(text.text))
         plain = FileText(readable.encode(errors="surrogateescape"), text.file)
-        self._values[text.file] = dotenv.parse(plain, outer, problems, as_compose=True)
+        self._values[text.file] = dotenv.parse(plain, outer, problems, as_compose=True, fallback=self._built_in)
         return self._values[text.file]
 
     def used_in(self, text: str) -> list[EncryptedVariable]:

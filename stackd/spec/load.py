@@ -22,6 +22,7 @@ import msgspec
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
 from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.commit_id import COMMIT_MARKER
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
@@ -252,6 +253,7 @@ def _load_document(
     document = with_chosen_defaults(with_profiles(assembled.document, active), around)
     _warn_of_base_values(document, around, assembled.sources, problems)
     _check_named_variables(document, environment, assembled.sources, problems)
+    _check_named_commit(document, environment, assembled.sources, problems)
     if (suffix := around.named_environment.suffix) and (name := stack_name(document, around, Problems())):
         document = msgspec.structs.replace(document, name=name + suffix)
         try:
@@ -269,6 +271,17 @@ def _check_named_variables(document: StackDocument, variables: Variables, source
     for where, name in {**uses, "the choice of profiles": "COMPOSE_PROFILES"}.items():
         for variable in variables.encrypted.used_in(variables.get(name, "")):
             variables.encrypted.report_misplaced(variable, where, sources.position(where) or Position(variable.file), problems)
+
+
+def _check_named_commit(document: StackDocument, variables: Variables, sources: SourceMap, problems: Problems) -> None:
+    """Report the configs and secrets whose variable has the commit's ID."""
+    from stackd.spec.misplaced_variables import refuse_commit
+
+    for section, items in (("configs", document.configs), ("secrets", document.secrets)):
+        for key, item in items.items():
+            if item.environment and COMMIT_MARKER in (variables.own_or_commit(item.environment) or ""):
+                where = f"{section}.{key}.environment"
+                refuse_commit(where, sources.position(where), problems)
 
 
 def _exists(path: str, around: LoadContext) -> bool:

@@ -94,6 +94,11 @@ class LoadContext:
     source_builds: bool = False
     """The source's settings say `build: true`."""
 
+    @property
+    def is_from_git(self) -> bool:
+        """Return True if the stack is loaded as a git source deploys it."""
+        return self.pack is not None or (self.is_source and self.files.directory is None)
+
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""
         folder = posixpath.dirname(self.file) if self.folder is None else self.folder

@@ -1,9 +1,11 @@
-"""Reports encrypted variables in the values of a stack file that must be known without a key, such as ports and tags."""
+"""Reports encrypted variables and the commit's ID in values that must be known as a file is read, such as ports and tags."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from stackd.base.errors import Position
+from stackd.spec.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
 from stackd.spec.encrypted_variables import EncryptedVariables
 from stackd.spec.interpolate import SECTIONS
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
@@ -13,6 +15,7 @@ from stackd.spec.value import EXTENSION
 KeyPath = tuple[str, ...]
 
 _FILLED_ON_NODES = (("environment",), ("command",), ("entrypoint",), ("healthcheck", "test"))
+_FILLED_WITH_COMMIT = (("environment",), ("labels",), ("build", "args"), ("build", "labels"))
 
 
 def report_misplaced(root: Node, encrypted: EncryptedVariables, problems: Problems) -> None:
@@ -26,6 +29,21 @@ def report_misplaced(root: Node, encrypted: EncryptedVariables, problems: Proble
         for variable in encrypted.used_in(text):
             scalar.broken = True
             encrypted.report_misplaced(variable, where, scalar.position(), problems)
+
+
+def report_misplaced_commit(root: Node, problems: Problems) -> None:
+    """Report the values in which nothing would replace the marker of the commit's ID."""
+    for path, scalar in structural_values(root):
+        is_filled = path[0] == "services" and any(path[2:][: len(key)] == key for key in _FILLED_WITH_COMMIT)
+        if COMMIT_MARKER in str(scalar.value) and not is_filled:
+            scalar.broken = True
+            refuse_commit(".".join(path), scalar.position(), problems)
+
+
+def refuse_commit(where: str, position: Position | None, problems: Problems) -> None:
+    message = f"{where} cannot use ${{{COMMIT_VARIABLE}}}, which is filled in only when a service or build has changed"
+    hint = "use it in environment, command, entrypoint, healthcheck.test, labels, build.args or build.labels"
+    problems.error("spec.variable.commit", message, position, hint)
 
 
 def structural_values(root: Node) -> Iterator[tuple[KeyPath, Scalar]]:

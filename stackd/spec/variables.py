@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec import dotenv
+from stackd.spec.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
 from stackd.spec.encrypted import is_encrypted
 from stackd.spec.encrypted_variables import (
     ENCRYPTED_SUFFIX,
@@ -149,6 +150,12 @@ class Variables(Mapping[str, str]):
             origins |= dict.fromkeys(values, text.file)
         return replace(self, own={**found, **self.own}, origins={**origins, **self.origins})
 
+    def own_or_commit(self, name: str) -> str | None:
+        """Return a variable of the stack's own files, or the commit's ID."""
+        if name == COMMIT_VARIABLE and name not in self.own:
+            return self.get(name)
+        return self.own.get(name)
+
     def with_default(self, name: str, value: str) -> Variables:
         return replace(self, own={name: value, **self.own})
 
@@ -198,7 +205,8 @@ def with_variable_files(
 
     With `prefers_own`, the stack's files beat the environment of a source's daemon. Errors are added to `problems`.
     """
-    files = VariableFiles(around, problems, skip_encrypted, withheld=withheld)
+    built_in = {COMMIT_VARIABLE: COMMIT_MARKER} if around.is_from_git else {}
+    files = VariableFiles(around, problems, skip_encrypted, EncryptedVariables(built_in), withheld=withheld)
     paths = [dotenv.VARIABLES_FILE] if around.variable_files is None else []
     given = {}
     if name := around.named_environment.name:
@@ -214,8 +222,8 @@ def with_variable_files(
             path += "+"
         texts[path] = text
     if prefers_own and around.is_source:
-        variables = Variables(files, given, given, fallback=around.environment)
+        variables = Variables(files, given, given, fallback=layered(around.environment, built_in))
     else:
-        variables = Variables(files, layered(given, around.environment), given)
+        variables = Variables(files, layered(given, around.environment), given, fallback=built_in)
     as_compose = COMPOSE_FORMAT in (around.env_file_format, around.dialect)
     return variables.with_files(texts, as_compose=as_compose), frozenset(files.paths)

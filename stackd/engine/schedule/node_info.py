@@ -19,6 +19,7 @@ from stackd.engine.state.model import Node, Service
 from stackd.engine.state.node_features import SPEC_FEATURES
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
+from stackd.spec.commit_id import without_commit
 from stackd.spec.image_pin import ImagePin, with_pin
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
@@ -94,7 +95,7 @@ class TaskRequirements:
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
             side_files=any(contents_of(spec)),
-            newer_settings=SPEC_FEATURES.get(required_level(_without_local_ids(spec)).level, ""),
+            newer_settings=SPEC_FEATURES.get(required_level(_without_local_ids(without_commit(spec))).level, ""),
             assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
         )
 

@@ -13,6 +13,7 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
+from stackd.spec.commit_id import without_commit
 from stackd.spec.image_pin import pin_of, with_pin
 from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
 
@@ -27,7 +28,7 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
     stored, deployed = view.specs.get(service.spec), view.specs.get(wanted.spec)
     if stored is None or deployed is None or pin_of(stored.spec) != pin_of(deployed.spec):
         return False
-    return is_same_spec(stored.spec, deployed.spec)
+    return stored.spec.commit == deployed.spec.commit and is_same_spec(stored.spec, deployed.spec)
 
 
 def has_program(view: View, service: Service, spec: SpecDigest, wanted: ServiceManifest) -> bool:
@@ -86,9 +87,9 @@ def _fallbacks(view: View, stack: StackManifest) -> dict[str, ServiceManifest]:
 
 def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
     """Return True if deploying the definition `wanted` would give the task spec that the service already has, ignoring the
-    build that its image tag was pinned to.
+    build that its image tag was pinned to and the commit's ID.
     """
-    return with_pin(as_defined(stored, wanted), pin_of(wanted)) == wanted
+    return without_commit(with_pin(as_defined(stored, wanted), pin_of(wanted))) == without_commit(wanted)
 
 
 def as_defined(stored: TaskSpec, wanted: TaskSpec) -> TaskSpec:

@@ -21,6 +21,7 @@ from stackd.engine.state.source_builds import builds_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.spec.build_recipe import unbuilt_name
+from stackd.spec.commit_id import without_commit
 from stackd.spec.digest import spec_digest
 
 
@@ -59,8 +60,9 @@ def unbuilt_definition_of(view: View, source: Source, stack: StackManifest) -> s
         row = view.specs.get(service.spec)
         if row is None or not (known := inputs.get((service.name, row.spec.container.image))):
             return service
-        container = replace(row.spec.container, image=unbuilt_name(stack.name, known))
-        return replace(service, spec=spec_digest(replace(row.spec, container=container)))
+        spec = without_commit(row.spec)
+        container = replace(spec.container, image=unbuilt_name(stack.name, known))
+        return replace(service, spec=spec_digest(replace(spec, container=container)))
 
     services = tuple(map(unbuilt, stack.services))
     if services == stack.services:

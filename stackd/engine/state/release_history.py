@@ -17,6 +17,7 @@ from stackd.engine.state.release_records import content_of
 from stackd.engine.state.releases import Release, Served
 from stackd.engine.state.values import SYSTEM, Owner, RevisionState
 from stackd.engine.state.view import View
+from stackd.spec.commit_id import without_commit
 from stackd.spec.digest import spec_digest
 from stackd.spec.image_pin import NO_PIN, pin_of, with_pin
 
@@ -152,13 +153,13 @@ def restorable_manifest(view: View, target: ManifestDigest, last: Release) -> St
 
 
 def definition_of(view: View, stack: StackManifest) -> str:
-    """Return a digest of what a stack's files say. It stays the same if the file or an image's tag is moved."""
+    """Return a digest of what a stack's files say. A moved file, a moved tag and the commit's ID don't change it."""
 
     def unpinned(service: ServiceManifest) -> ServiceManifest:
         row = view.specs.get(service.spec)
-        if row is None or not pin_of(row.spec):
+        if row is None or not (pin_of(row.spec) or row.spec.commit):
             return service
-        return replace(service, spec=spec_digest(with_pin(row.spec, NO_PIN)))
+        return replace(service, spec=spec_digest(with_pin(without_commit(row.spec), NO_PIN)))
 
     return manifest_of(replace(stack, owner=Owner(), services=tuple(map(unpinned, stack.services)))).digest
 

@@ -81,7 +81,7 @@ class RemoteBuild:
         return report
 
     async def _begin(self) -> None:
-        recipe = self.build.recipe
+        recipe = self.build.recipe.filled()
         with self.open_commit() as (entries, blobs):
             tree = GitTree(entries, blobs)
             tree = await asyncio.to_thread(with_env_file, tree, recipe.context, recipe.dockerfile, recipe.env_file)

@@ -25,6 +25,7 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
+from stackd.manager.deploy.commit_ids import with_commit_ids
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.environments import (
     as_preview,
@@ -193,6 +194,7 @@ class DeployHandlers:
         prepared = (
             self._tags.pin_known(prepared) if request.as_written else await pin(prepared, refresh=request.refreshes_images)
         )
+        prepared = with_commit_ids(self._view, prepared, {})
         outdated = {} if request.as_written or request.refreshes_images else await self._tags.find_outdated(prepared)
         command = msgspec.structs.replace(
             self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys, environment=environment

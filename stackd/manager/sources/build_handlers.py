@@ -162,7 +162,7 @@ class BuildHandlers:
 
 def _order(build: Build, commit: str, level: int, *, is_rebuild: bool) -> api.BuildOrder:
     """Describe a build to a client of the feature `level`. Raises Refused if that would leave out one of its inputs."""
-    recipe = build.recipe
+    recipe = build.recipe.filled()
     if (required := required_level(recipe)).level > level:
         message = f"cannot build {build.subject}: this stackd command is too old for the build's {required.field}"
         raise Refused("build.key.unsupported", message, hint="upgrade stackd here to the version of the managers")

@@ -80,7 +80,7 @@ def _builds_of(source: Source, snapshot: SourceSnapshot, stack: LoadedStack) -> 
             inputs=inputs,
             commit=snapshot.label,
             services=tuple(service.name for service in stack.spec.services if service.task.container.image == image),
-            recipe=recipe,
+            recipe=recipe.for_commit(snapshot.label),
             needs_approval=snapshot.settings.rules_for(stack.spec.name, stack.file).needs_approval,
         )
 
@@ -167,7 +167,7 @@ def _without_newer_builds(snapshot: SourceSnapshot, level: int) -> SourceSnapsho
     """Skip the stacks whose builds need more than the cluster's feature `level`. Raises SpecErrors if none may be skipped."""
     problems = {}
     for stack in snapshot.stacks:
-        if feature := _newer_feature(stack, level):
+        if feature := _newer_feature(stack, snapshot.label, level):
             message = f"cannot build the images of {stack.spec.name}: not every manager supports {feature} yet"
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             problems[stack.spec.name] = Problem("cluster.upgrading", message, Position(stack.file), hint)
@@ -178,10 +178,10 @@ def _without_newer_builds(snapshot: SourceSnapshot, level: int) -> SourceSnapsho
     return without_stacks(snapshot, problems, {})
 
 
-def _newer_feature(stack: LoadedStack, level: int) -> str:
+def _newer_feature(stack: LoadedStack, commit: str, level: int) -> str:
     for recipe in stack.recipes.values():
         if level < BUILDS_LEVEL:
             return "`build: true`"
-        if (required := required_level(recipe)).level > level:
+        if (required := required_level(recipe.for_commit(commit))).level > level:
             return f"a build's {required.field}"
     return ""

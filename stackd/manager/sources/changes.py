@@ -60,6 +60,13 @@ class CommitChanges:
             if change.definition in (self.definition_of(stack), self.digest_of(stack))
         }
 
+    def origin_of(self, stack: str) -> str:
+        """Return the commit that brought a stack's definition, which may have waited while others arrived."""
+        change = self.unchanged.get(stack)
+        if change is not None and change.commit:
+            return change.commit
+        return self._commit.snapshot.label
+
     def is_approved(self, stack: str) -> bool:
         return stack in self.earlier and self.earlier[stack].approved == self.digest_of(stack)
 

@@ -93,7 +93,7 @@ def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOption
     if snapshot.settings.skips_errors and facts.refused is None:
         return FindRefused(snapshot, selection.removals.prune, content, changes)
     if facts.drafted is None:
-        return DraftStacks(snapshot)
+        return DraftStacks(snapshot, changes)
     if isinstance(facts.drafted, Rejected):
         return replace(decision, outcome=facts.drafted)
     command = structs.replace(facts.drafted.command, prune=selection.removals.prune, content=content)

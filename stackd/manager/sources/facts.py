@@ -80,6 +80,7 @@ class DraftStacks:
     """Asks for `drafted`."""
 
     snapshot: SourceSnapshot
+    changes: CommitChanges
 
 
 @dataclass(frozen=True, slots=True)

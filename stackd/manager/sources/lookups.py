@@ -19,11 +19,13 @@ from stackd.engine.state.values import Owner, Principal, PrincipalKind
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.commit_ids import with_commit_ids
 from stackd.manager.deploy.compose_keys import refusal_of
 from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.image_tags import TagResolver, no_fixed_digest
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks
+from stackd.manager.sources.changes import CommitChanges
 from stackd.manager.sources.cluster_file.ancestry import is_unapproved_rewrite
 from stackd.manager.sources.cluster_file.draft import ClusterDraft, draft_cluster
 from stackd.manager.sources.cluster_file.losses import commit_losses
@@ -76,8 +78,8 @@ class Lookups:
                 return replace(facts, provenance=Provenance(self._content(source, snapshot), is_rewrite))
             case FindRefused():
                 return replace(facts, refused=await self._find_refused(source, question, options))
-            case DraftStacks(snapshot):
-                return replace(facts, drafted=await self._draft(source, snapshot, options))
+            case DraftStacks(snapshot, changes):
+                return replace(facts, drafted=await self._draft(source, snapshot, changes, options))
             case FindConcerned(snapshot):
                 return replace(facts, concerned=await concerned_stacks(view, source, snapshot, self._off_loop))
             case FindClusterLosses(prepared, command, cluster):
@@ -99,7 +101,9 @@ class Lookups:
             return ""
         return commit_digest(snapshot, self._sealer, promoted_digests(self._writer, name, snapshot.label, keeps_own=False))
 
-    async def _draft(self, source: str, snapshot: SourceSnapshot, options: SyncOptions) -> Drafted | Rejected:
+    async def _draft(
+        self, source: str, snapshot: SourceSnapshot, changes: CommitChanges, options: SyncOptions
+    ) -> Drafted | Rejected:
         cluster, decryptor = await self._draft_cluster(source, snapshot)
         specs = decryptor.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
         fixed = promoted_digests(self._writer, source, snapshot.label)
@@ -109,7 +113,7 @@ class Lookups:
         if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
             return refusal
         pin = self._tags.pin_all if options.new_images else self._tags.pin_deployed
-        changed = await pin(drafts.changed, fixed)
+        changed = self._with_commit_ids(await pin(drafts.changed, fixed), changes, options)
         prepared = drafts.completed_with(changed)
         return Drafted(
             structs.replace(command, stacks=prepared.manifests, ignored_keys=drafts.ignored), prepared, changed, cluster
@@ -129,7 +133,7 @@ class Lookups:
         drafts = self._draft_stacks(command, snapshot, specs, options, keeps_images=True)
         for violation in reversed(await self._violations(source, snapshot, drafts)):
             problems[violation.stack] = violation_problem(violation, snapshot)
-        prepared = drafts.completed_with(self._tags.pin_known(drafts.changed))
+        prepared = drafts.completed_with(self._with_commit_ids(self._tags.pin_known(drafts.changed), question.changes, options))
         command = structs.replace(
             command,
             stacks=tuple(stack for stack in prepared.manifests if stack.name not in problems),
@@ -142,6 +146,13 @@ class Lookups:
         copy = approved_copy(store, source, snapshot.label) if options.is_plan else store.fork()
         refused = await self._off_loop(refused_stacks, copy, prepared, command)
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
+
+    def _with_commit_ids(self, changed: PreparedStacks, changes: CommitChanges, options: SyncOptions) -> PreparedStacks:
+        """Fill in `${STACKD_COMMIT}`. A plan gets no new ID, so that its digest holds for the next commit."""
+        new_ids = {}
+        if not options.is_plan:
+            new_ids = {stack.name: changes.origin_of(stack.name) for stack in changed.manifests}
+        return with_commit_ids(self._writer.view, changed, new_ids)
 
     def _empty_command(
         self, source: str, snapshot: SourceSnapshot, specs: Sequence[StackSpec], options: SyncOptions

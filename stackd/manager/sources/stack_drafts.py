@@ -14,6 +14,7 @@ from stackd.engine.admit.inputs import Violation
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import View
+from stackd.manager.deploy.commit_ids import with_commit_ids
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.corrected_defaults import defer_corrections, defer_single_runs, with_due_route_networks
 from stackd.manager.deploy.image_tags import pin_unchanged
@@ -90,6 +91,8 @@ def _draft_stack(
     prepared = replace(prepared, manifests=(defer_corrections(view, stack, prepared.manifests[0]),))
     violations = refusal.violations if refusal is not None else ()
     pinned = pin_unchanged(view, prepared) if keeps_images else None
+    if pinned is not None:
+        pinned = with_commit_ids(view, pinned, {})
     if pinned is None or manifest_of(pinned.manifests[0]).digest not in view.manifests or changes_volumes(view, pinned):
         return _Draft(prepared, ignored, violations, is_changed=True)
     return _Draft(pinned, ignored, violations, is_changed=False)

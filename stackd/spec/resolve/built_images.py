@@ -50,7 +50,7 @@ def with_own_arguments(build: BuildDocument, path: str, variables: Variables, pr
     """Give each argument without a value that of the stack's env files, or drop it. An encrypted one is an error."""
     args: dict[str, str | None] = {}
     for name, written in build.args.items():
-        value = variables.own.get(name) if written is None else written
+        value = variables.own_or_commit(name) if written is None else written
         if value is None:
             continue
         args[name] = value

@@ -172,6 +172,8 @@ class TaskSpec(Record):
     """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
     lifecycle: Annotated[Lifecycle, since(7)] = Lifecycle.SWARM
     unhealthy: Annotated[WhenUnhealthy, since(8)] = WhenUnhealthy.UNSET
+    commit: Annotated[str, since(10)] = ""
+    """The ID that was filled in for `${STACKD_COMMIT}`, so that comparisons can leave it out (`spec.commit_id`)."""
 
     @property
     def keeps_unhealthy(self) -> bool:

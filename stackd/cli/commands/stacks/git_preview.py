@@ -24,6 +24,7 @@ from stackd.gitops.shared_objects import conflicts_between
 from stackd.spec import dotenv
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
+from stackd.spec.commit_id import COMMIT_VARIABLE
 from stackd.spec.encrypted import is_encrypted
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load import LoadedStack
@@ -39,10 +40,12 @@ if TYPE_CHECKING:
     from stackd.gitops.git_tree import GitTree
 
 
-def has_bind_mounts(files: Sequence[StackFile]) -> bool:
-    """Return True if any of the stacks has a bind mount. Relative bind mounts behave differently when a stack is deployed from
-    git.
-    """
+def may_differ_from_git(files: Sequence[StackFile]) -> bool:
+    """Return True if any of the stacks has a bind mount or names the commit's ID, which a git source treats differently."""
+    for inputs in filter(None, (file.inputs for file in files)):
+        texts = (inputs.text, *(override.text for override in inputs.overrides))
+        if any(COMMIT_VARIABLE.encode() in text for text in texts):
+            return True
     mounts = (mount for file in files for service in file.spec.services for mount in service.task.container.mounts)
     return any(mount.type is MountType.BIND for mount in mounts)
 
@@ -55,7 +58,7 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
 
     trees, specs = {}, []
     for file in files:
-        if file.spec.name not in names or not has_bind_mounts((file,)):
+        if file.spec.name not in names or not may_differ_from_git((file,)):
             specs.append(file.spec)
             continue
         folder = Path(os.path.abspath(file.path)).parent.resolve()

@@ -24,7 +24,7 @@ from stackd.cli.apply.origins import stack_origins
 from stackd.cli.apply.planning import request_plan
 from stackd.cli.apply.project_files import ProjectFiles
 from stackd.cli.commands.read_stacks import read_stacks
-from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
+from stackd.cli.commands.stacks.git_preview import as_committed, may_differ_from_git
 from stackd.cli.commands.stacks.preview import preview_option
 from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, request_source_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
@@ -222,7 +222,7 @@ def _stacks_from_git(daemon: Daemon, files: Sequence[StackFile], from_git: bool)
     Otherwise they are the stacks that git sources own, and any new stacks that are planned together with those.
     """
     names = frozenset(file.spec.name for file in files)
-    if from_git or not has_bind_mounts(files):
+    if from_git or not may_differ_from_git(files):
         return names
     owned = names & {name for source in daemon.call(SOURCES, Empty()).items if source.kind == "git" for name in source.stacks}
     return owned | (names - {stack.name for stack in daemon.call(STACKS, Empty()).items}) if owned and owned != names else owned

@@ -104,7 +104,8 @@ def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...]
         before, services=asked.services, needs_approval=asked.needs_approval, is_promoted=asked.is_promoted, images=images
     )
     if not before.is_wanted_by_hotfix:
-        build = replace(build, recipe=asked.recipe)  # the same files may have moved to another directory
+        # The same files may have moved to another directory.
+        build = replace(build, recipe=replace(asked.recipe, commit=before.recipe.commit))
     if not before.is_current:
         build = replace(build, is_current=True, requested_at=now)
     if asked.is_promoted:

@@ -14,6 +14,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, SkippedRun
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
+from stackd.spec.commit_id import without_commit
 from stackd.spec.digest import spec_digest
 
 
@@ -56,4 +57,4 @@ def completed_spec(view: View, job: Service) -> SpecDigest:
 
 
 def _unforced(view: View, digest: SpecDigest) -> SpecDigest:
-    return spec_digest(replace(spec_of(view, digest), force=0))
+    return spec_digest(replace(without_commit(spec_of(view, digest)), force=0))

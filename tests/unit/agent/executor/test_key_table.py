@@ -34,8 +34,8 @@ RECORDS: tuple[type[Record], ...] = (
 """The spec types that reach an executor. Restart policies and placement are handled by the decision engine instead."""
 
 
-FOLLOWS = {"ContainerSpec.digest", "ContainerSpec.local_ids", "ContainerSpec.attached"}
-"""Fields that no stack file sets: stackd derives the first two from the image, and `stackd run` sets the last."""
+FOLLOWS = {"ContainerSpec.digest", "ContainerSpec.local_ids", "ContainerSpec.attached", "TaskSpec.commit"}
+"""Fields that no stack file sets: they come from the image, from `stackd run` and from the commit."""
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)
