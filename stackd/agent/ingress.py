@@ -34,7 +34,7 @@ class IngressNode:
     """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`.
 
     `report_now` is called when there are new counts of server errors or of a canary's responses, which must reach the manager
-    before the next heartbeat.
+    before the next heartbeat, and when `is_down` changes.
     """
 
     def __init__(
@@ -54,6 +54,10 @@ class IngressNode:
         """Return a warning if this node's ingress proxy can't serve requests, else ""."""
         warning = self._proxy.warning if self._proxy is not None else ""
         return f"{INGRESS_ERROR_PREFIX}: {warning}" if warning else ""
+
+    @property
+    def is_down(self) -> bool:
+        return self._proxy is not None and self._proxy.is_down
 
     @property
     def desired(self) -> NodeIngress:

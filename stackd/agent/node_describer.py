@@ -89,6 +89,7 @@ class NodeDescriber:
         self.warning = "; ".join(
             filter(None, (await self._executor.orphan_warning(), self._mesh.warning, self._ingress.warning))
         )
+        is_proxy_down = self._ingress.is_down
         await self._mesh.retry()
         try:
             description = await self._executor.describe()
@@ -109,6 +110,7 @@ class NodeDescriber:
             features=tuple(features),
             disks=tuple(msgspec.structs.replace(one, largest=self._largest.get(one.path)) for one in self.disks),
             boot=self.description.boot,
+            is_proxy_down=is_proxy_down,
             data_path_address=self._data_path_address(),
         )
         description = self._ingress.add_features(self._mesh.add_features(description))

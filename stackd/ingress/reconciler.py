@@ -114,17 +114,19 @@ class IngressHost(Protocol):
 class IngressReconciler:
     """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe.
 
-    `on_urgent_traffic` is called in the reconciler's thread when `traffic` has counts that the leader needs at once.
+    `report_now` is called in the reconciler's thread when `is_down` changes, or `traffic` has urgent counts.
     """
 
     def __init__(
-        self, host: IngressHost, access_log: Path = Path(os.devnull), on_urgent_traffic: Callable[[], object] = lambda: None
+        self, host: IngressHost, access_log: Path = Path(os.devnull), report_now: Callable[[], object] = lambda: None
     ) -> None:
         self.traffic = TrafficMeter()
         self.warning = ""
         """The reason why routes aren't being served, or "" if there is no problem."""
+        self.is_down = False
+        """True while there are routes, and no HAProxy takes them."""
         self._host = host
-        self._on_urgent_traffic = on_urgent_traffic
+        self._report_now = report_now
         self._access_log = access_log
         self.desired = self._received = NO_INGRESS
         """The last whole update, and the same with the parts of an update that is still arriving."""
@@ -222,6 +224,10 @@ class IngressReconciler:
         if warning and warning != self.warning:
             log.warning("cannot serve HTTP routes on this node: reason=%s", warning)
         self.warning = warning
+        is_down = bool(warning) and self._runtime is None
+        if is_down != self.is_down:
+            self.is_down = is_down
+            self._report_now()
 
     def _apply(self, desired: NodeIngress, ports: tuple[int, int], *, has_changed: bool, is_check: bool) -> str:
         """Attach HAProxy to the networks of its backend tasks, start it if necessary and load the desired routes. Return the
@@ -250,11 +256,11 @@ class IngressReconciler:
         if has_changed or is_check or is_new:
             self._route_failure = self._runtime.apply(desired)
         if self._runtime.measure_canaries(self.traffic):
-            self._on_urgent_traffic()
+            self._report_now()
         if is_check:
             self._runtime.measure(self.traffic)
             if self.traffic.has_errors:  # a release may end before the next heartbeat
-                self._on_urgent_traffic()
+                self._report_now()
             rotate_logs(self._folder, self._access_log)
         if not has_changed:
             self._abort_hung_connections(self._folder / NAMESPACE, self._runtime.remove_drained())

@@ -87,6 +87,8 @@ class Heartbeats:
         while True:
             await wait_event(self._due, seconds)
             self._due.clear()
+            if self._ingress.is_down != self._describer.description.is_proxy_down:
+                self._describer.is_stale = True
             changed = None
             if _now() - described_at >= DESCRIBE_INTERVAL_SECONDS or self._describer.is_stale:
                 described_at = _now()

@@ -18,17 +18,17 @@ from functools import partial
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.base.time import DAY, MINUTE, SECOND, Clock, Duration, Instant
+from stackd.base.levels import downgrade
+from stackd.base.time import DAY, Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.node_addresses import address_of
 from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress import dns_check, dns_hook, reachability
 from stackd.ingress.acme import (
-    LETS_ENCRYPT,
-    RATE_LIMITED,
     AcmeClient,
     AcmeError,
     ExternalAccount,
@@ -41,6 +41,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
 from stackd.manager.ingress.dns_records import edit_record
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT, sealing_label
+from stackd.manager.ingress.order_retries import after_failure, waiting_for_proxy
 from stackd.security.internal_ca import is_private_name
 
 log = logging.getLogger(__name__)
@@ -50,17 +51,6 @@ DIRECTORY_LEVEL = 8
 
 MAX_CONCURRENT_ORDERS = 8
 """Maximum number of concurrent ACME orders."""
-
-DNS_RETRY_NS = Duration(30 * SECOND)
-"""Delay before retrying a host name that does not resolve to this cluster, or after a failure of the ACME server."""
-
-RETRY_DELAYS_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
-"""Delays after consecutive rejections. ACME servers allow five failures per hour and eventually expect at most one a day."""
-
-MAX_FAILURES_PER_HOUR = 5
-"""Let's Encrypt's limit of failed validations per host name and hour."""
-
-HOOK_RETRY_NS = Duration(5 * MINUTE)
 
 PUBLISH_TIMEOUT_SECONDS = 5.0
 ORDER_TIMEOUT_SECONDS = 90.0
@@ -174,12 +164,20 @@ class AcmeOrders:
         StackdError if its progress cannot be stored.
         """
         async with self._records[dns_record_name(host)], self._order_slots:
-            acme, order = self._settings(), self._view().name_orders.get(host)
+            node = await self._node_without_proxy(host)
+            acme = self._settings()
             challenge = challenge_for(host, acme) if acme is not None else ""
-            if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
+            if acme is None or not challenge:
+                return
+            order = self._view().name_orders.get(host) or CertificateOrder(host=host)
+            if node and challenge != DNS_01:
+                if (waiting := waiting_for_proxy(order, node, self._clock.now())) != order:
+                    await self._submit(PutCertificates(orders=(waiting,)))
+                return
+            if order.next_try > self._clock.now():
                 return
             try:
-                issued = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
+                issued = await self._certificate(acme, order, challenge)
                 certificate = self._with_directory(issued, acme)
                 await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
             except StackdError as error:
@@ -189,6 +187,22 @@ class AcmeOrders:
                 await self._record_failure(
                     acme, host, AcmeError(f"the ACME server timed out or sent an invalid response ({type(error).__name__})")
                 )
+
+    async def _node_without_proxy(self, host: str) -> str:
+        """Return the name of an entry node if no proxy listens where the CA would ask, and otherwise ""."""
+        entries = self._entry_statuses()
+        if not any(status.description.is_proxy_down for status in entries):
+            return ""
+        addresses = await self._off_loop(self._resolve, host)
+        asked = [status for status in entries if address_of(status) in addresses] or entries
+        if all(status.description.is_proxy_down for status in asked):
+            return min(status.description.hostname for status in asked)
+        return ""
+
+    def _entry_statuses(self) -> list[NodeStatus]:
+        view = self._view()
+        statuses = (view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None)
+        return [status for status in statuses if status is not None]
 
     async def _certificate(self, acme: Acme, order: CertificateOrder, challenge: str) -> Certificate:
         """Advance an ACME order from its current state until the certificate is issued."""
@@ -210,9 +224,7 @@ class AcmeOrders:
         """
         token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
         await self._publish_challenge(msgspec.structs.replace(order, token=token, answer=answer))
-        view = self._view()
-        statuses = [view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None]
-        entries = {address for status in statuses if status is not None and (address := address_of(status))}
+        entries = {address for status in self._entry_statuses() if (address := address_of(status))}
         await self._off_loop(reachability.check_reachable, order.host, token, answer, entries, challenge, self._resolve)
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
@@ -312,37 +324,18 @@ class AcmeOrders:
             pass  # the other ingress nodes serve it
 
     async def _record_failure(self, acme: Acme, host: str, error: StackdError) -> None:
-        """Store an order's error and its next retry time. An order that the ACME server rejected starts over. After any
-        other failure it is resumed, because its certificate may already have been issued.
-        """
+        """Store an order's error and its next retry time."""
         if (present := self._settings()) is None or present.directory != acme.directory:
             await self._submit(PutCertificates(finished=(host,)))  # the order belongs to a former CA
             return
         order = self._view().name_orders.get(host) or CertificateOrder(host=host)
-        now, trouble = self._clock.now(), error.message
-        if isinstance(error, AcmeError) and error.is_rejection:
-            pause = max(RETRY_DELAYS_NS[min(order.attempts, len(RETRY_DELAYS_NS) - 1)], error.after_seconds * SECOND)
-            order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
-            if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
-                tries_left = MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)
-                trouble += f", {tries_left} of {MAX_FAILURES_PER_HOUR} tries left this hour"
-        elif isinstance(error, AcmeError):
-            pause = max(DNS_RETRY_NS, error.after_seconds * SECOND)
-        else:
-            pause = HOOK_RETRY_NS if isinstance(error, dns_hook.HookFailed) else DNS_RETRY_NS
-        noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))
-        await self._submit(PutCertificates(orders=(noted,)))
+        noted = after_failure(order, error, acme.directory, self._clock.now())
+        cluster = self._view().cluster
+        assert cluster is not None
+        await self._submit(PutCertificates(orders=(downgrade(noted, cluster.feature_level),)))
 
 
 def renewal_time(begin: Instant, end: Instant) -> Instant:
     """Return the renewal time of a certificate: when a third of its lifetime remains, or half for a short-lived one."""
     share = (2, 3) if end - begin >= 10 * DAY else (1, 2)
     return Instant(begin + (end - begin) * share[0] // share[1])
-
-
-def _failures_last_hour(attempts: int) -> int:
-    """Return how many of an ACME order's `attempts` consecutive rejections happened within the last hour, as calculated from
-    the retry delays.
-    """
-    pauses = [RETRY_DELAYS_NS[min(one, len(RETRY_DELAYS_NS) - 1)] for one in range(attempts - 1)]
-    return 1 + sum(sum(pauses[first:]) < 60 * MINUTE for first in range(len(pauses)))

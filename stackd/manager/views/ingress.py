@@ -208,6 +208,8 @@ def _http_only_reason(view: View, route: Route, order: CertificateOrder | None) 
 
 
 def _order_error(order: CertificateOrder) -> str:
+    if not order.next_try:
+        return order.trouble
     return f"{order.trouble}. Next try {_minute(order.next_try)}"
 
 

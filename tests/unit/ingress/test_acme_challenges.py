@@ -20,7 +20,6 @@ from stackd.ingress.acme_challenges import (
 )
 from stackd.ingress.dns_check import host_resolvers
 from stackd.ingress.reachability import DnsNotReady, check_reachable
-from stackd.manager.ingress.acme_orders import _failures_last_hour
 
 HOOKED = Acme(email="a@b", challenge="tls-alpn-01", hook="/bin/hook")
 
@@ -94,8 +93,3 @@ def test_check_before_an_acme_order_fails_unless_the_host_name_resolves_to_an_in
         check_reachable("a.example.com", "token", "answer", {"192.0.2.2", "192.0.2.1"}, "http-01", lambda _host: [])
     with pytest.raises(DnsNotReady, match=r"resolves to 127.0.0.1, but this cluster is at 192.0.2.1\."):
         check_reachable("a.example.com", "token", "answer", {"192.0.2.1"}, "http-01", lambda _host: ["127.0.0.1"])
-
-
-def test_acme_failure_count_includes_only_attempts_of_the_last_hour() -> None:
-    """Retries follow after 1, 10 and 100 minutes, and then daily."""
-    assert [_failures_last_hour(attempts) for attempts in range(1, 7)] == [1, 2, 3, 1, 1, 1]

@@ -55,6 +55,10 @@ class CertificateOrder(Record, tag="name-order"):
     attempts: int = 0
     trouble: str = ""
     next_try: Instant = Instant(0)
+    rejected_at: Annotated[tuple[Instant, ...], since(10)] = ()
+    """The times of the last rejection and of those in the hour before it."""
+    not_before: Annotated[Instant, since(10)] = Instant(0)
+    """The earliest try that the ACME server's limits allow."""
 
     @property
     def key(self) -> str:

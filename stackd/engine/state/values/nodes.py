@@ -101,6 +101,8 @@ class NodeDescription(Record):
     data_path_address: Annotated[str, since(6)] = ""
     boot: Annotated[str, since(7)] = ""
     """The kernel's boot ID, which tells apart two machines that have copies of one disk."""
+    is_proxy_down: Annotated[bool, since(10)] = False
+    """It has routes to serve, and its ingress proxy can't start or be reached."""
 
 
 class NodeCondition(Record):
