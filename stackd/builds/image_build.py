@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.builds.docker import DockerCommands, needs_buildx, run_docker
 from stackd.images.logins import registry_of
 from stackd.images.reference import is_pulled
-from stackd.spec.dockerfile import base_images
+from stackd.spec.dockerfile import base_images, replace_images
 from stackd.spec.document import BuildDocument
 
 PULL_HINT = "the base images are pulled again; if no registry has one, update it in this Docker, and change the Dockerfile"
@@ -34,6 +35,7 @@ class BuildPlan:
 
     - `context`, `dockerfile`: absolute paths, or else a URL and an optional path within it.
     - `is_rebuild`: use no cache, and look for newer base images.
+    - `bases`: the local name of another service's image, for each name in the Dockerfile that stands for one.
     - `private_registries`: those with their own CA. The engine reads it at each pull, but its BuildKit in Docker 20.10 only
       when the engine starts.
     """
@@ -44,6 +46,7 @@ class BuildPlan:
     section: BuildDocument
     platform: str = ""
     is_rebuild: bool = False
+    bases: Mapping[str, str] = field(default_factory=dict)
     private_registries: Collection[str] = ()
 
     def read_dockerfile(self) -> str:
@@ -78,7 +81,7 @@ class ImageBuild:
         self._commands = DockerCommands(self._take_line if on_line else None, is_cancellable=is_cancellable)
         self.cancel = self._commands.cancel
         names = base_images(plan.read_dockerfile(), plan.arguments(environment), plan.section.target)
-        self.base_images = [name for name in names if registry_of(name)]
+        self.base_images = [name for name in names if registry_of(name) and name not in plan.bases]
         """The images that the build may pull."""
 
     def run(self) -> str:
@@ -103,14 +106,14 @@ class ImageBuild:
         """Pull the base images that BuildKit can't, and return the options that follow for the build."""
         plan = self._plan
         private = [image for image in self.base_images if registry_of(image) in plan.private_registries]
-        if not plan.is_rebuild:
+        if not (plan.is_rebuild or plan.section.pull):
             for image in private:
                 if not self._inspect(image):
                     self._pull(image, plan.platform)
             return []
         present = {image: details for image in self.base_images if (details := self._inspect(image))}
         local = [image for image, details in present.items() if not is_pulled(image, details)]
-        buildkit_pulls = not (private or local)  # --pull fails for these
+        buildkit_pulls = not (private or local or plan.bases)  # --pull fails for these
         for image in self.base_images:
             if image in local:
                 self._commands.say(f"{image} was built or loaded here, so it isn't pulled")
@@ -138,13 +141,25 @@ class ImageBuild:
         plan = self._plan
         id_file = scratch / "id"
         options = [f"--iidfile={id_file}"]
-        if plan.dockerfile:
+        if plan.bases:
+            options.append(f"--file={self._write_dockerfile(scratch)}")
+        elif plan.dockerfile:
             options.append(f"--file={plan.dockerfile}")
         options += [*pull_options, *_build_options(plan)]
         if status := self._commands.run(self._environment, "build", *options, "--", plan.context):
             message = f"cannot build {plan.subject}: docker build exited with {status}; nothing was deployed"
             raise StackdError("cli.build.failed", message, hint="see Docker's output above")
         return id_file.read_text().strip()
+
+    def _write_dockerfile(self, scratch: Path) -> Path:
+        """Write a copy that names the other services' images. Docker 20.10 lacks `--build-context`."""
+        plan = self._plan
+        text = replace_images(plan.read_dockerfile(), plan.arguments(self._environment), plan.bases)
+        copy = scratch / "Dockerfile"
+        copy.write_bytes(text.encode(errors="surrogateescape"))
+        with suppress(FileNotFoundError):
+            shutil.copyfile(f"{plan.dockerfile}.dockerignore", f"{copy}.dockerignore")
+        return copy
 
     def _take_line(self, line: str) -> None:
         if self._on_line is not None and not _STEP_DIGEST.fullmatch(line):
@@ -160,5 +175,5 @@ def _build_options(plan: BuildPlan) -> Iterator[str]:
     yield from (f"--add-host={host}" for host in build.extra_hosts)
     single = {"network": build.network, "target": build.target, "platform": plan.platform}
     yield from (f"--{option}={value}" for option, value in single.items() if value)
-    if plan.is_rebuild:
+    if plan.is_rebuild or build.no_cache:
         yield "--no-cache"

@@ -11,6 +11,7 @@ from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import ChangedCode
+from stackd.gitops.stack_builds import locate_dockerfile
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 
@@ -47,7 +48,7 @@ def _inputs_among(paths: Collection[str], tree: GitTree, folder: str, build: Bui
     """Return those of `paths` that a build reads. A context outside the repository, such as a URL, has none."""
     try:
         context = tree.locate(folder, build.context or ".")
-        dockerfile = tree.locate(context, build.dockerfile or "Dockerfile")
+        dockerfile = locate_dockerfile(tree, context, build)
     except StackdError:
         return ()
     patterns = ignore_patterns(tree, (f"{dockerfile}.dockerignore", posixpath.join(context, ".dockerignore")))

@@ -32,7 +32,7 @@ from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted_advice import INHERITED
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
-from stackd.spec.load import LoadedStack, load_document, load_stack, source_builds_in
+from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, load_stack, source_builds_in
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.variables import SHADOWED, UNAVAILABLE
@@ -204,9 +204,10 @@ class StackReader:
             overrides = override_texts(file, recorder.text)
             stack = load_stack(text, context, overrides)
             if stack.source_builds and environment.used:
-                own = source_builds_in(load_document(text, replace(context, environment={}), overrides))
-                if exposed := list(daemon_variable_problems(stack, own)):
+                own = load_document(text, replace(context, environment={}), overrides)
+                if exposed := list(daemon_variable_problems(stack, source_builds_in(own))):
                     raise SpecErrors(exposed)
+                stack = replace(stack, inactive_builds=inactive_builds_in(own))
         except SpecErrors as exc:
             problems = exc.problems if file.is_declared else filter_load_problems(file.path, exc.problems)
             problems = tuple(map(Mask.of_variables(environment.used.items()).problem, problems))

@@ -10,6 +10,7 @@ import posixpath
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 
 from msgspec import structs
 
@@ -17,16 +18,27 @@ from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.gitops.build_env_file import check_place
 from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
-from stackd.gitops.git import FILES
+from stackd.gitops.git import FILES, MAX_BLOB_BYTES
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.build_recipe import DIGITS, BuildRecipe, EnvFile, unbuilt_name, unsupported_keys, unused_keys, with_built_image
+from stackd.spec.build_order import image_names, order_builds
+from stackd.spec.build_recipe import (
+    DIGITS,
+    BuildBase,
+    BuildRecipe,
+    EnvFile,
+    ServiceBuild,
+    inputs_with_bases,
+    unbuilt_name,
+    unsupported_keys,
+    unused_keys,
+    with_built_image,
+)
+from stackd.spec.dockerfile import default_name
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
-from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.shorthand import tagged_name
-from stackd.spec.stack import ServiceSpec
 
 _OUTSIDE = re.compile(r"[a-z]+://|git@|/|~")
 """Matches the start of a URL, or of a path on a host."""
@@ -43,11 +55,18 @@ def with_recipes(stack: LoadedStack, tree: SourceTree, suffix: str) -> LoadedSta
         message = f"cannot build {stack.spec.name}_{min(stack.builds)}: only a git source builds, and this is a directory"
         hint = f"add the repository with `stackd source add NAME --git URL`, {_OPT_OUT}"
         raise SpecErrors([_problem(stack, "build.source.directory", message, f"{min(stack.builds)}.build", hint)])
-    if problems := list(_unsupported(stack)):
+    if problems := list(_unsupported(stack, stack.builds)):
         raise SpecErrors(problems)
-    recipes = {service.name: _recipe(stack, service, tree) for service in stack.spec.services if service.name in stack.builds}
-    hashes = {recipe: hash_inputs(tree, recipe) for recipe in set(recipes.values())}
-    inputs = {service: hashes[recipe] for service, recipe in recipes.items()}
+    recipes: dict[str, BuildRecipe] = {}
+    hashes: dict[BuildRecipe, str] = {}
+    inputs: dict[str, str] = {}
+    for build, named in order_builds(stack, partial(_read_dockerfile, stack, tree), suffix):
+        recipe = _recipe(stack, build, tree)
+        if recipe not in hashes:
+            hashes[recipe] = hash_inputs(tree, recipe)
+        bases = tuple(BuildBase(name=name, service=base, inputs=inputs[base]) for name, base in named.items())
+        inputs[build.service] = inputs_with_bases(hashes[recipe], bases)
+        recipes[inputs[build.service]] = structs.replace(recipe, bases=bases)
     inputs |= _sharing_services(stack, inputs, suffix)
     services = []
     for service in stack.spec.services:
@@ -57,7 +76,7 @@ def with_recipes(stack: LoadedStack, tree: SourceTree, suffix: str) -> LoadedSta
     return replace(
         stack,
         spec=structs.replace(stack.spec, services=tuple(services)),
-        recipes={hashes[recipe]: recipe for recipe in recipes.values()},
+        recipes=recipes,
     )
 
 
@@ -98,9 +117,11 @@ def unused_key_warnings(stack: LoadedStack) -> Iterator[Problem]:
             yield Problem("build.key.unused", message, position, hint, severity="warning")
 
 
-def _unsupported(stack: LoadedStack) -> Iterator[Problem]:
-    for service, build in stack.builds.items():
+def _unsupported(stack: LoadedStack, builds: Mapping[str, BuildDocument]) -> Iterator[Problem]:
+    for service, build in builds.items():
         reasons = dict.fromkeys(unsupported_keys(build), "is not supported")
+        if "additional_contexts" in reasons:
+            reasons["additional_contexts"] = "can only name other services, as service:NAME"
         if build.network not in ("", "default", "none"):
             reasons["network"] = "can only be none or default"
         for key, path in (("context", build.context), ("dockerfile", build.dockerfile)):
@@ -111,18 +132,34 @@ def _unsupported(stack: LoadedStack) -> Iterator[Problem]:
             yield _problem(stack, "build.key.unsupported", message, f"{service}.build.{key}", f"change that key, {_OPT_OUT}")
 
 
-def _recipe(stack: LoadedStack, service: ServiceSpec, tree: GitTree) -> BuildRecipe:
-    build = stack.builds[service.name]
+def locate_dockerfile(tree: GitTree, context: str, build: BuildDocument) -> str:
+    """Return the path of a build's Dockerfile from the top of the repository. Raises StackdError."""
+    return tree.locate(context, build.dockerfile or default_name(lambda name: posixpath.join(context, name) in tree.entries))
+
+
+def _read_dockerfile(stack: LoadedStack, tree: GitTree, build: ServiceBuild) -> tuple[str, dict[str, str]]:
+    if problems := list(_unsupported(stack, {build.service: build.section})):  # of an inactive service
+        raise SpecErrors(problems)
+    recipe = _recipe(stack, build, tree)
+    entry = tree.entries[recipe.dockerfile]
+    if entry.size > MAX_BLOB_BYTES:  # its build fails
+        return "", {}
+    (data,) = tree.contents([entry])
+    return data.decode(errors="replace"), dict(recipe.args)
+
+
+def _recipe(stack: LoadedStack, built: ServiceBuild, tree: GitTree) -> BuildRecipe:
+    build = built.section
     env_file = EnvFile(path=build.env_file, text=build.env_text) if build.env_file else None
     try:
         context = tree.locate(tree.from_top(posixpath.dirname(stack.file)), build.context or ".")
-        dockerfile = tree.locate(context, build.dockerfile or "Dockerfile")
+        dockerfile = locate_dockerfile(tree, context, build)
         _check_exists(tree, context, dockerfile)
         if env_file is not None:
             check_place(tree, context, env_file)
     except StackdError as error:
-        message = f"cannot build {stack.spec.name}_{service.name}: {error.message}"
-        raise SpecErrors([_problem(stack, error.code, message, f"{service.name}.build", error.hint)]) from error
+        message = f"cannot build {stack.spec.name}_{built.service}: {error.message}"
+        raise SpecErrors([_problem(stack, error.code, message, f"{built.service}.build", error.hint)]) from error
     return BuildRecipe(
         context=context,
         dockerfile=dockerfile,
@@ -132,7 +169,9 @@ def _recipe(stack: LoadedStack, service: ServiceSpec, tree: GitTree) -> BuildRec
         network="none" if build.network == "none" else "",
         target=build.target,
         env_file=env_file,
-        platform=service.task.container.platform,
+        platform=built.only_platform,
+        pull=bool(build.pull),
+        no_cache=bool(build.no_cache),
     )
 
 
@@ -152,12 +191,8 @@ def _sharing_services(stack: LoadedStack, inputs: Mapping[str, str], suffix: str
     for service in stack.spec.services:
         if service.name not in inputs:
             continue
-        image = service.task.container.image
-        names = {image}
-        if image == built_image_name(stack.spec.name, service.name):  # the file can't know its environment's suffix
-            names.add(built_image_name(stack.spec.name.removesuffix(suffix), service.name))
-        for name in names:
-            builders.setdefault(tagged_name(name), []).append(service.name)
+        for name in image_names(stack.spec.name, service.name, service.task.container.image, suffix):
+            builders.setdefault(name, []).append(service.name)
     sharing = {}
     for service in stack.spec.services:
         image = service.task.container.image

@@ -20,7 +20,7 @@ from stackd.gitops.stack_builds import with_recipes
 from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.document import StackDocument
-from stackd.spec.load import LoadedStack, load_document, source_builds_in
+from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, source_builds_in
 from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.built_images import builds_in
 from stackd.spec.resolve.stack import resolve
@@ -195,6 +195,7 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         defaults=loaded.around.defaults,
         keeps_failures=loaded.around.keeps_failures,
         source_builds=loaded.around.source_builds and bool(builds),
+        inactive_builds=inactive_builds_in(loaded),
     )
     build_errors = _build_errors(stack, tree)
     if stack.source_builds:

@@ -12,6 +12,7 @@ from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.load_options import override_texts
 from stackd.launch.dockerfile import Stage, read_stages, stage_named
 from stackd.launch.repository import Repository, joined, relative
+from stackd.spec.dockerfile import default_name
 from stackd.spec.document import BuildDocument, MountDocument, ServiceDocument
 from stackd.spec.host_paths import is_relative
 from stackd.spec.load import LoadedDocument, load_document
@@ -149,6 +150,6 @@ def words(text: str) -> set[str]:
 
 def _read_build(repository: Repository, folder: str, build: BuildDocument) -> Build:
     context = joined(folder, build.context)
-    dockerfile = joined(context, build.dockerfile or "Dockerfile")
+    dockerfile = joined(context, build.dockerfile or default_name(lambda name: repository.has_file(joined(context, name))))
     stages = read_stages(repository.text(dockerfile)) or [Stage()]
     return Build(context, dockerfile, stages, stage_named(stages, build.target) or stages[-1])

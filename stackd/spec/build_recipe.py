@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,6 +33,31 @@ class EnvFile(Record):
     text: str
 
 
+class ServiceBuild(NamedTuple):
+    """A service's `build` section, with its `image` and `platform`."""
+
+    service: str
+    image: str
+    platform: str
+    section: BuildDocument
+    needs_active_profile: bool = False
+
+    @property
+    def only_platform(self) -> str:
+        """Return the platform if the file leaves no choice, or else ""."""
+        if not self.platform and len(set(self.section.platforms)) == 1:
+            return self.section.platforms[0]
+        return self.platform
+
+
+class BuildBase(Record):
+    """A `name` in a Dockerfile that stands for the image of another `service`, whose build has these `inputs`."""
+
+    name: str
+    service: str
+    inputs: str
+
+
 class BuildRecipe(Record):
     """The options of one build. `context` and `dockerfile` start at the top of the repository."""
 
@@ -46,6 +72,9 @@ class BuildRecipe(Record):
     env_file: Annotated[EnvFile | None, since(10)] = None
     commit: Annotated[str, since(10)] = ""
     """The value of `${STACKD_COMMIT}`, if the build uses it. It isn't among the inputs."""
+    pull: Annotated[bool, since(10)] = False
+    no_cache: Annotated[bool, since(10)] = False
+    bases: Annotated[tuple[BuildBase, ...], since(10)] = ()
 
     def for_commit(self, commit: str) -> BuildRecipe:
         """Return the recipe with a `commit`, if that makes a difference."""
@@ -71,6 +100,8 @@ class BuildRecipe(Record):
             extra_hosts=self.extra_hosts,
             network=self.network,
             target=self.target,
+            pull=self.pull,
+            no_cache=self.no_cache,
         )
 
 
@@ -85,6 +116,19 @@ def unused_keys(build: BuildDocument) -> list[str]:
     if build.cache_from:
         keys |= {"cache_from"}
     return sorted(keys)
+
+
+def inputs_with_bases(own: str, bases: tuple[BuildBase, ...]) -> str:
+    """Extend the hash of a build's `own` inputs by those of its bases."""
+    if not bases:
+        return own
+    named = [(base.name, base.inputs) for base in bases]
+    return own + hashlib.sha256(ascii(named).encode()).hexdigest()[:DIGITS]
+
+
+def own_inputs(inputs: str) -> str:
+    """Return the hash of a build's inputs without its bases, by which stackd 1.3 knew it."""
+    return inputs[:DIGITS]
 
 
 def built_name(stack: str, content: str) -> str:

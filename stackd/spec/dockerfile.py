@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -41,6 +41,16 @@ class _Stage:
     name: str
     base: _Use
     copied: list[_Use] = field(default_factory=list)
+
+
+def default_name(exists: Callable[[str], bool]) -> str:
+    """Return the Dockerfile of a build that names none. `exists` tells whether its context has a file."""
+    return next(filter(exists, DEFAULT_NAMES), DEFAULT_NAMES[0])
+
+
+def stage_names(dockerfile: str) -> set[str]:
+    """Return the names of the stages in lower case, except those that are named like their own base."""
+    return {stage.name for stage in _read_stages(dockerfile, {}) if stage.name != stage.base.name}
 
 
 def base_images(dockerfile: str, arguments: Mapping[str, str], target: str | None = None) -> list[str]:

@@ -134,6 +134,13 @@ class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
     extra_hosts: tuple[str, ...] = ()
     network: str = ""
     target: str = ""
+    pull: bool | None = None
+    no_cache: bool | None = None
+    platforms: tuple[str, ...] = ()
+    additional_contexts: dict[str, str] = field(default_factory=dict)
+    """The service whose image each name stands for."""
+    is_bare: bool = False
+    """The section is `build: {}`. Loading replaces this by the default context."""
     other_keys: tuple[str, ...] = ()
     env_file: str = ""
     env_text: str = ""
@@ -458,6 +465,7 @@ class StackDocument(msgspec.Struct, frozen=True, kw_only=True):
     secrets: dict[str, FileObjectDocument] = field(default_factory=dict)
     configs: dict[str, FileObjectDocument] = field(default_factory=dict)
     inactive: frozenset[str] = frozenset()
+    inactive_services: tuple[ServiceDocument, ...] = ()
     inactive_files: frozenset[tuple[str, str]] = frozenset()
     extension: Extension = Extension()
     extras: dict[str, Any] = field(default_factory=dict)

@@ -21,7 +21,7 @@ import msgspec
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
-from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.build_recipe import BuildRecipe, ServiceBuild
 from stackd.spec.commit_id import COMMIT_MARKER
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
@@ -36,7 +36,7 @@ from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.read.defaults import includes_defaults, written_defaults
-from stackd.spec.resolve.built_images import builds_in, built_image_name, with_env_text, with_own_arguments
+from stackd.spec.resolve.built_images import builds_in, built_image_name, with_bare_builds, with_env_text, with_own_arguments
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.tree import Event, build
@@ -99,6 +99,8 @@ class LoadedStack:
     """Its source's settings ask for its `builds`."""
     recipes: Mapping[str, BuildRecipe] = field(default_factory=dict)
     """The builds of a commit by the hash of their inputs, which their services' images then name (`gitops.stack_builds`)."""
+    inactive_builds: Mapping[str, ServiceBuild] = field(default_factory=dict)
+    """The builds of the services without an active profile, whose images other builds may use."""
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -143,6 +145,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         frozenset(loaded.environment.files.paths),
         around.keeps_failures,
         around.source_builds and bool(builds),
+        inactive_builds=inactive_builds_in(loaded),
     )
 
 
@@ -153,6 +156,23 @@ def source_builds_in(loaded: LoadedDocument) -> dict[str, BuildDocument]:
     for name, section in builds_in(loaded.document).items():
         section = with_own_arguments(section, f"services.{name}.build", loaded.environment, problems)
         builds[name] = with_env_text(section, loaded.document.services[name], loaded.environment, problems)
+    return builds
+
+
+def inactive_builds_in(loaded: LoadedDocument) -> dict[str, ServiceBuild]:
+    """Return the builds of the services without an active profile. Their errors matter only if another build uses them."""
+    builds = {}
+    for service in loaded.document.inactive_services:
+        section = service.build
+        if section == BuildDocument():
+            continue
+        errors = Problems()
+        if loaded.around.source_builds:
+            problems = PathProblems(errors, loaded.sources)
+            section = with_own_arguments(section, f"{service.path}.build", loaded.environment, problems)
+            section = with_env_text(section, service, loaded.environment, problems)
+        needs_active_profile = bool(errors.errors())
+        builds[service.name] = ServiceBuild(service.name, service.image, service.platform, section, needs_active_profile)
     return builds
 
 
@@ -250,7 +270,7 @@ def _load_document(
         place = assembled.sources.position("x-stackd.dialect")
         problems.error("spec.dialect", "x-stackd.dialect cannot come from a variable", place, "write compose or swarm")
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
-    document = with_chosen_defaults(with_profiles(assembled.document, active), around)
+    document = with_chosen_defaults(with_profiles(with_bare_builds(assembled.document), active), around)
     _warn_of_base_values(document, around, assembled.sources, problems)
     _check_named_variables(document, environment, assembled.sources, problems)
     _check_named_commit(document, environment, assembled.sources, problems)

@@ -19,7 +19,8 @@ def with_profiles(document: StackDocument, active: Set[str]) -> StackDocument:
     if not inactive:
         return document
     files = _files_of(document.services.values()) - _files_of(services.values())
-    return replace(document, services=services, inactive=inactive, inactive_files=files)
+    dropped = tuple(document.services[name] for name in sorted(inactive))
+    return replace(document, services=services, inactive=inactive, inactive_services=dropped, inactive_files=files)
 
 
 def _files_of(services: Iterable[ServiceDocument]) -> frozenset[tuple[str, str]]:

@@ -41,6 +41,9 @@ _SIZES = frozenset({"memory", "mem_limit", "mem_reservation", "memswap_limit"})
 _TRISTATE = frozenset(key.name for key in PLAIN_KEYS if key.kind.keeps_false)
 """Boolean service fields for which an explicit `false` differs from unset."""
 
+_NOT_PRINTED = frozenset({"other_keys", "inherited", "relabel", "pull", "no_cache", "platforms", "additional_contexts"})
+"""Fields that `docker stack config` doesn't print."""
+
 _ALREADY_APPLIED = frozenset({"env_file", "profiles"})
 """Service keys to leave out when a loaded stack is written back as a stack file, because they have already been applied: env
 files are merged into `environment`, and profiles have selected the services.
@@ -230,7 +233,7 @@ def _record(record: Any) -> dict[str, Any]:
     for field in fields(record):
         value = getattr(record, field.name)
         if (
-            field.name in ("other_keys", "inherited", "relabel")
+            field.name in _NOT_PRINTED
             or value is None
             or value == field.default
             or (field.default not in (None, True) and _is_empty(value))

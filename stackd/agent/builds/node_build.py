@@ -188,6 +188,7 @@ class NodeBuild:
         self._deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
         self._enter(BuildPhase.RUNNING)
         log.info("building: services=%s", self._order.subject)
+        await self._load_bases(guard)
         plan = self._plan(folder)
         images = fetched_images(plan.read_dockerfile(), dict(self._order.recipe.args))
         logins = await _in_thread(with_node_logins, self._order.logins, images, self._add_line_from_thread)
@@ -231,6 +232,16 @@ class NodeBuild:
         for piece in pieces:
             folder.write(self._files[piece.index], piece.data, is_continued=piece.is_continued)
 
+    async def _load_bases(self, guard: HostGuard) -> None:
+        """Give Docker the other services' images, which it may have lost, or another machine has built."""
+        for image in self._order.bases:
+            loading = asyncio.ensure_future(self._workshop.images.load_pushed(image))
+            try:
+                await self._supervise(loading, guard)
+            finally:
+                loading.cancel()
+            loading.result()
+
     def _plan(self, folder: BuildFolder) -> BuildPlan:
         order = self._order
         return BuildPlan(
@@ -240,6 +251,7 @@ class NodeBuild:
             section=order.recipe.as_document(),
             platform=order.recipe.platform,
             is_rebuild=order.is_rebuild,
+            bases={base.name: image.name for base, image in zip(order.recipe.bases, order.bases, strict=True)},
             private_registries={login.registry for login in order.logins if login.authority},
         )
 

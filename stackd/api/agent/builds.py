@@ -10,6 +10,7 @@ import enum
 
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.records import Record
+from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.spec.build_recipe import BuildRecipe
 
@@ -36,6 +37,8 @@ class BeginBuild(Record, tag="begin"):
     recipe: BuildRecipe
     is_rebuild: bool = False
     logins: tuple[RegistryLogin, ...] = ()
+    bases: tuple[PushedImage, ...] = ()
+    """The image of each of the recipe's bases."""
 
 
 class FilePiece(Record):

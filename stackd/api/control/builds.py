@@ -35,12 +35,19 @@ class BuildOrder(Message, frozen=True, kw_only=True):
     args: tuple[tuple[str, str], ...] = ()
     labels: tuple[tuple[str, str], ...] = ()
     extra_hosts: tuple[str, ...] = ()
+    pull: bool = False
+    no_cache: bool = False
+    bases: tuple[tuple[str, str], ...] = ()
+    """Each name in the Dockerfile that stands for another service's image, with that `build`."""
     is_rebuild: bool = False
     env_file: EnvFile | None = None
 
 
 class BuildOrders(Message, frozen=True, kw_only=True):
+    """The builds whose images the cluster lacks, and the other `bases` that the caller's Docker needs for them."""
+
     items: tuple[BuildOrder, ...]
+    bases: tuple[BuildOrder, ...] = ()
 
 
 class PushBuildRequest(Message, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ import re
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 import msgspec
 
@@ -20,9 +21,10 @@ from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.stack_loading import StackFile
 from stackd.images.reference import normalize_image_name
-from stackd.spec.build_recipe import unsupported_keys
-from stackd.spec.dockerfile import DEFAULT_NAMES
-from stackd.spec.document import BuildDocument
+from stackd.spec.build_order import OrderedBuild, order_builds
+from stackd.spec.build_recipe import ServiceBuild, unsupported_keys
+from stackd.spec.dockerfile import default_name
+from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.stack import CONTAINER, ServiceSpec
 
 _REMOTE_CONTEXT = re.compile(r"[a-z]+://|git@")
@@ -32,21 +34,8 @@ def build_images(
     files: Sequence[StackFile], variables: Mapping[str, str], user: User
 ) -> tuple[tuple[StackFile, ...], tuple[str, ...]]:
     """Build the image of each service with a `build` section. Return the stacks with the new image names, and those names."""
-    for file in files:
-        for name, build in file.loaded.builds.items():
-            if unsupported := unsupported_keys(build):
-                raise StackdError(
-                    "cli.build.unsupported",
-                    f"cannot build {file.spec.name}_{name}: build.{unsupported[0]} is not supported",
-                    position=file.position(f"services.{name}.build.{unsupported[0]}"),
-                    hint="run `docker compose build` and `stackd image push`, and apply without --build",
-                )
-    built = []
-    for file in files:
-        services = tuple(
-            _built(file, one, variables, user) if one.name in file.loaded.builds else one for one in file.spec.services
-        )
-        built.append(replace(file, loaded=replace(file.loaded, spec=msgspec.structs.replace(file.spec, services=services))))
+    orders = [order_builds(file.loaded, partial(_read_dockerfile, file, variables)) for file in files]
+    built = [_build_stack(file, order, variables, user) for file, order in zip(files, orders, strict=True)]
     names = (one.task.container.image for file in built for one in file.spec.services if one.name in file.loaded.builds)
     return tuple(built), tuple(dict.fromkeys(names))
 
@@ -62,23 +51,53 @@ def push_images(cluster: Cluster, images: Sequence[str], variables: Mapping[str,
                 cluster.call(PUSH_IMAGES, PushImagesRequest(content=upload_image_archive(cluster, archive, user.progress)))
 
 
-def _built(file: StackFile, service: ServiceSpec, variables: Mapping[str, str], user: User) -> ServiceSpec:
-    container, build = service.task.container, file.loaded.builds[service.name]
-    name = f"{file.spec.name}_{service.name}"
-    user.note(f"Building {name}")
-    image_id = ImageBuild(_plan(name, build, file.folder, container.platform), variables).run()
-    image = tag_by_content(variables, image_id, container.image)
-    container = msgspec.structs.replace(container, image=image, pull_policy="")  # no registry has this name
+def _read_dockerfile(file: StackFile, variables: Mapping[str, str], build: ServiceBuild) -> tuple[str, dict[str, str]]:
+    """Return a build's Dockerfile and arguments. Raises StackdError if it can't be built here."""
+    plan = _plan(file, build)
+    unsupported = unsupported_keys(build.section)
+    if build.section.additional_contexts and _REMOTE_CONTEXT.match(plan.context):
+        unsupported.append("additional_contexts")
+    if unsupported:
+        raise StackdError(
+            "cli.build.unsupported",
+            f"cannot build {plan.subject}: build.{unsupported[0]} is not supported",
+            position=file.position(f"services.{build.service}.build.{unsupported[0]}"),
+            hint="run `docker compose build` and `stackd image push`, and apply without --build",
+        )
+    return plan.read_dockerfile(), plan.arguments(variables)
+
+
+def _build_stack(file: StackFile, order: Sequence[OrderedBuild], variables: Mapping[str, str], user: User) -> StackFile:
+    images: dict[str, str] = {}
+    services = {service.name: service for service in file.spec.services}
+    for build, bases in order:
+        plan = replace(_plan(file, build), bases={name: images[service] for name, service in bases.items()})
+        user.note(f"Building {plan.subject}")
+        repository = build.image or built_image_name(file.spec.name, build.service)
+        images[build.service] = tag_by_content(variables, ImageBuild(plan, variables).run(), repository)
+        if build.service in services:
+            services[build.service] = _with_image(services[build.service], images[build.service], plan.platform)
+    spec = msgspec.structs.replace(file.spec, services=tuple(services.values()))
+    return replace(file, loaded=replace(file.loaded, spec=spec))
+
+
+def _with_image(service: ServiceSpec, image: str, platform: str) -> ServiceSpec:
+    """Return a service that runs a pushed image, whose name no registry has."""
+    container = msgspec.structs.replace(service.task.container, image=image, platform=platform, pull_policy="")
     task = msgspec.structs.replace(service.task, container=container, executor=service.task.executor or CONTAINER)
     return msgspec.structs.replace(service, task=task)
 
 
-def _plan(service: str, build: BuildDocument, folder: str, platform: str) -> BuildPlan:
-    context = build.context
-    dockerfile = build.dockerfile
+def _plan(file: StackFile, build: ServiceBuild) -> BuildPlan:
+    context = build.section.context
+    dockerfile = build.section.dockerfile
     if not _REMOTE_CONTEXT.match(context):
-        context = os.path.abspath(os.path.join(folder, os.path.expanduser(context)))
-        present = (name for name in DEFAULT_NAMES if os.path.exists(os.path.join(context, name)))
-        if dockerfile := dockerfile or next(present, ""):
-            dockerfile = os.path.join(context, dockerfile)
-    return BuildPlan(subject=service, context=context, dockerfile=dockerfile, section=build, platform=platform)
+        context = os.path.abspath(os.path.join(file.folder, os.path.expanduser(context)))
+        dockerfile = os.path.join(context, dockerfile or default_name(lambda name: os.path.exists(os.path.join(context, name))))
+    return BuildPlan(
+        subject=f"{file.spec.name}_{build.service}",
+        context=context,
+        dockerfile=dockerfile,
+        section=build.section,
+        platform=build.platform or next(iter(build.section.platforms), ""),
+    )

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import NamedTuple
 
-from stackd.base.errors import StackdError
+from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
+from stackd.engine.state.build_bases import awaited_bases, base_image
 from stackd.engine.state.builds import Build
 from stackd.engine.state.source_builds import wanted_builds
+from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_builder, node_name
 
@@ -38,6 +40,9 @@ def plan_builds(view: View, running: Container[str]) -> BuildQueue:
         if not source.builder:
             continue
         for build in wanted_builds(view, source):
+            if awaited := awaited_bases(view, build):
+                queue.waits[build.key] = f"waiting for the image of {', '.join(awaited)}"
+                continue
             try:
                 wanted.append(BuildJob(build, find_builder(view, source.builder)))
             except StackdError as error:
@@ -50,3 +55,14 @@ def plan_builds(view: View, running: Container[str]) -> BuildQueue:
             busy.add(job.node)
             queue.jobs.append(job)
     return queue
+
+
+def base_images_of(view: View, build: Build) -> tuple[PushedImage, ...]:
+    """Return the image of each of a build's bases. Raises Unavailable if one has gone since the build was planned."""
+    images = []
+    for base in build.recipe.bases:
+        image = base_image(view, build, base)
+        if image is None:
+            raise Unavailable("build.interrupted", f"the image of {build.stack}_{base.service} is missing")
+        images.append(image)
+    return tuple(images)

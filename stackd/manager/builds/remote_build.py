@@ -25,6 +25,7 @@ from stackd.builds.commit_files import list_context
 from stackd.builds.folder import ContextFile
 from stackd.content.store import ContentStore
 from stackd.engine.state.builds import Build
+from stackd.engine.state.values import PushedImage
 from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.git_tree import Blobs, GitTree
 from stackd.gitops.snapshot import OpenCommit
@@ -52,6 +53,7 @@ class RemoteBuild:
     logins: tuple[RegistryLogin, ...]
     store: ContentStore
     log: BuildLog
+    bases: tuple[PushedImage, ...] = ()
 
     async def run(self) -> str:
         """Start or continue the build, and return the digest of its image in `store`.
@@ -92,6 +94,7 @@ class RemoteBuild:
                 files=_encode_listing(files),
                 recipe=recipe,
                 is_rebuild=self.build.is_rebuild,
+                bases=self.bases,
                 logins=self.logins,
             )
             report = await self._take(order)

@@ -18,7 +18,7 @@ from stackd.engine.state.model import Cluster, Node, Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.snapshot import OpenCommit, Preview, SourceSnapshot
-from stackd.manager.builds.builders import BuildJob, plan_builds
+from stackd.manager.builds.builders import BuildJob, base_images_of, plan_builds
 from stackd.manager.builds.progress import BuildLog, BuildProgress
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OpenBlob
@@ -127,6 +127,7 @@ class BuildRunner:
             build=build,
             node=self._node_name(job),
             ask=partial(self._ask, job),
+            bases=base_images_of(view, build),
             open_commit=open_commit,
             logins=tuple(unseal_login(login, self._open_blob) for login in sealed_logins),
             store=self._contents.store,

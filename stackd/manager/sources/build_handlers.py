@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from stackd.api.control import builds as api
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -14,7 +16,8 @@ from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal, refusals_as_errors
-from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.build_bases import base_build
+from stackd.engine.state.builds import Build, BuildState, build_key
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.host_policy import host_access_of
 from stackd.engine.state.model import Source
@@ -23,6 +26,8 @@ from stackd.engine.state.source_progress import waits_of
 from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
+from stackd.manager.sources.earlier_builds import with_earlier_builds
+from stackd.spec.build_recipe import unbuilt_inputs
 from stackd.spec.compose_keys import effective_task
 
 
@@ -65,7 +70,24 @@ class BuildHandlers:
             if request.stacks:
                 hotfixes = [build for build in hotfixes if build.stack in request.stacks]
             orders += (_order(build, build.hotfix, request.level, is_rebuild=False) for build in hotfixes)
-        return api.BuildOrders(items=tuple(orders))
+        return api.BuildOrders(items=tuple(orders), bases=self._base_orders(orders, request.level))
+
+    def _base_orders(self, orders: list[api.BuildOrder], level: int) -> tuple[api.BuildOrder, ...]:
+        """Describe the further builds whose images `orders` use. Users can't download an image, so they build it again."""
+        view = self._writer.view
+        known = {order.build for order in orders}
+        pending = [(build, order.commit) for order in orders if (build := view.builds.get(order.build)) is not None]
+        for build, commit in pending:
+            for base in build.recipe.bases:
+                found = base_build(view, build, base)
+                if found is None:
+                    message = f"cannot build {build.subject}: the cluster no longer knows the build of {base.service}"
+                    raise Refused("build.unwanted", message, hint="approve the hotfix again")
+                found = replace(found, source=build.source, stack=build.stack)
+                if found.key not in known:
+                    known.add(found.key)
+                    pending.append((found, commit))
+        return tuple(_order(build, commit, level, is_rebuild=False) for build, commit in pending[len(orders) :])
 
     @handles(api.REBUILD_IMAGES)
     async def rebuild(self, request: api.BuildsRequest, caller: Caller) -> Empty:
@@ -148,12 +170,18 @@ class BuildHandlers:
         if rights.is_unrestricted():
             return
         snapshot = self._last_snapshot(build.source)
+        if snapshot is not None:
+            snapshot = with_earlier_builds(self._writer.view, build.source, snapshot)
         stack = next((stack for stack in (snapshot.stacks if snapshot else ()) if stack.spec.name == build.stack), None)
         if stack is None or build.inputs not in stack.recipes:
             message = f"cannot build {build.subject}: source {build.source} hasn't read a valid commit that needs it"
             raise Refusal("build.unwanted", message, "run the command again")
+        affected = {build.inputs}
+        for inputs, recipe in stack.recipes.items():  # each comes after its bases
+            if any(base.inputs in affected for base in recipe.bases):
+                affected.add(inputs)
         for service in stack.spec.services:
-            if service.name in build.services:
+            if unbuilt_inputs(service.task.container.image) in affected:
                 rights.require(
                     f"cannot supply the image: {build.stack}_{service.name}", host_access_of(effective_task(service))
                 )
@@ -180,6 +208,9 @@ def _order(build: Build, commit: str, level: int, *, is_rebuild: bool) -> api.Bu
         args=recipe.args,
         labels=recipe.labels,
         extra_hosts=recipe.extra_hosts,
+        pull=recipe.pull,
+        no_cache=recipe.no_cache,
+        bases=tuple((base.name, build_key(build.source, build.stack, base.inputs)) for base in recipe.bases),
         env_file=recipe.env_file,
         is_rebuild=is_rebuild or build.is_rebuild,
     )

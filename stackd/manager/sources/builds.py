@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 
@@ -13,7 +12,8 @@ from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.builds import builds_after
 from stackd.engine.admit.inputs import ReportBuilds
-from stackd.engine.state.builds import Build, BuildState, BuiltImage, build_key
+from stackd.engine.state.build_bases import upstream_build
+from stackd.engine.state.builds import Build, BuildState, BuiltImage
 from stackd.engine.state.built_images import available_images, may_run, usable_images
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import builds_of
@@ -21,8 +21,9 @@ from stackd.engine.state.values import BUILDS_LEVEL, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import without_stacks
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.images.model import parse_platform
+from stackd.manager.sources.build_platforms import with_platforms
 from stackd.manager.sources.commit import SourceCommit
+from stackd.manager.sources.earlier_builds import with_earlier_builds
 from stackd.manager.sources.promotion import promoted_images
 from stackd.spec.build_recipe import unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
@@ -35,6 +36,7 @@ def match_builds(
 
     With `is_before_builds`, a hotfix lacks the images that were built for it. Raises SpecErrors.
     """
+    snapshot = with_earlier_builds(view, name, snapshot)
     level = view.cluster.feature_level if view.cluster is not None else 1
     if level < FEATURE_LEVEL:
         snapshot = _without_newer_builds(snapshot, level)
@@ -53,62 +55,43 @@ def match_builds(
 
 def needed_builds(view: View, source: Source, snapshot: SourceSnapshot, now: Instant) -> tuple[Build, ...]:
     """Return the builds of a commit, for `ReportBuilds`. Those that a promotion supplies have their image."""
-    builds = [build for stack in snapshot.stacks if stack.recipes for build in _builds_of(source, snapshot, stack)]
-    if not builds:
-        return ()
-    platforms = _node_platforms(view)
-    builds = [_with_platform(view, build, platforms) for build in builds]
-    upstream = view.sources.get(source.after)
-    if upstream is None:
+    builds = []
+    for stack in snapshot.stacks:
+        if stack.recipes:
+            builds += with_platforms(view, source, stack, list(_builds_of(source, snapshot, stack)))
+    if not builds or source.after not in view.sources:
         return tuple(builds)
     tested = promoted_images(view, source, snapshot.label, now)
     available = available_images(view)
     needed = []
     for build in builds:
-        if (image := _promoted_image(view, source, upstream, build, tested, available)) is not None:
+        if (image := _promoted_image(view, source, build, tested, available)) is not None:
             build = structs.replace(build, state=BuildState.BUILT, is_promoted=True, images=(image,))
         needed.append(build)
     return tuple(needed)
 
 
 def _builds_of(source: Source, snapshot: SourceSnapshot, stack: LoadedStack) -> Iterator[Build]:
+    bases = {base.inputs: base.service for recipe in stack.recipes.values() for base in recipe.bases}
     for inputs, recipe in stack.recipes.items():
         image = unbuilt_name(stack.spec.name, inputs)
+        services = tuple(service.name for service in stack.spec.services if service.task.container.image == image)
         yield Build(
             source=source.name,
             stack=stack.spec.name,
             inputs=inputs,
             commit=snapshot.label,
-            services=tuple(service.name for service in stack.spec.services if service.task.container.image == image),
+            services=services or (bases[inputs],),  # a base's service may have no active profile
             recipe=recipe.for_commit(snapshot.label),
             needs_approval=snapshot.settings.rules_for(stack.spec.name, stack.file).needs_approval,
         )
 
 
-def _node_platforms(view: View) -> list[str]:
-    """Return the platforms of the cluster's nodes, the most common first."""
-    machines = sorted(status.description.arch for status in view.node_statuses.values() if status.description.arch)
-    platforms = (parse_platform("", machine) for machine in machines)
-    counts = Counter(f"{platform.os}/{platform.architecture}" for platform in platforms)
-    return [platform for platform, _ in counts.most_common()]
-
-
-def _with_platform(view: View, build: Build, platforms: list[str]) -> Build:
-    """Give a build without a platform that of most nodes. It keeps that while any node has it, so a new node builds nothing."""
-    if build.recipe.platform:
-        return build
-    known = view.builds.get(build.key)
-    platform = next(iter(platforms), "")
-    if known is not None and (known.recipe.platform in platforms or not platforms):
-        platform = known.recipe.platform
-    return structs.replace(build, recipe=structs.replace(build.recipe, platform=platform))
-
-
 def _promoted_image(
-    view: View, source: Source, upstream: Source, build: Build, tested: Container[str], available: Container[str]
+    view: View, source: Source, build: Build, tested: Container[str], available: Container[str]
 ) -> BuiltImage | None:
     """Return the image that the upstream has for the same inputs, if `source` should take it. A `tested` one comes first."""
-    twin = view.builds.get(build_key(upstream.name, build.stack.removesuffix(source.suffix) + upstream.suffix, build.inputs))
+    twin = upstream_build(view, source, build.stack, build.inputs)
     if twin is None or twin.recipe.platform != build.recipe.platform:
         return None
     offered = [image for image in reversed(twin.images) if may_run(source, image, available)]

@@ -23,6 +23,7 @@ from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
+from stackd.spec.read.build import with_optional_keys
 from stackd.spec.read.container import (
     read_credentials,
     read_devices,
@@ -203,7 +204,7 @@ def _build(value: Value) -> BuildDocument:
     if not value.is_mapping():
         return BuildDocument(context=value.text())
     fields = Fields({name: field for name, field in value.entries().items() if name in keys.BUILD})
-    return BuildDocument(
+    build = BuildDocument(
         context=fields.read("context", Value.text, ""),
         dockerfile=fields.read("dockerfile", Value.text, ""),
         args=fields.read("args", Value.text_pairs, {}),
@@ -214,6 +215,7 @@ def _build(value: Value) -> BuildDocument:
         target=fields.read("target", Value.text, ""),
         other_keys=tuple(name for name in value.entries() if name not in keys.BUILD and not name.startswith("x-")),
     )
+    return with_optional_keys(build, value)
 
 
 def _capabilities(value: Value) -> tuple[str, ...]:

@@ -22,6 +22,19 @@ def builds_in(document: StackDocument) -> dict[str, BuildDocument]:
     return {name: service.build for name, service in document.services.items() if service.build != BuildDocument()}
 
 
+def with_bare_builds(document: StackDocument) -> StackDocument:
+    """Give `build: {}` the default context. Beside an `image` it builds nothing, as in the files that stackd 1.3 deployed."""
+    services = dict(document.services)
+    for name, service in document.services.items():
+        if not service.build.is_bare:
+            continue
+        build = replace(service.build, is_bare=False)
+        if not service.image:
+            build = replace(build, context=build.context or ".")
+        services[name] = replace(service, build=build)
+    return replace(document, services=services)
+
+
 def built_image_name(stack: str, service: str) -> str:
     """Return the name that Compose gives the image of a service that has a `build` section and no `image`."""
     return re.sub("[-_]+", "-", f"{stack}-{service}".lower())

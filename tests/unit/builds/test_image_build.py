@@ -59,3 +59,14 @@ def test_a_rebuild_renews_dockers_tag_so_that_the_next_build_keeps_the_patch(bui
 
 def test_the_engine_pulls_a_missing_image_from_a_registry_with_its_own_ca(build):
     assert "pull -- a.test/base" in build("FROM a.test/base\n", private_registries={"a.test"})
+
+
+def test_pull_and_no_cache_reach_docker(build):
+    assert "--pull --no-cache" in build(section=BuildDocument(pull=True, no_cache=True))[-1]
+
+
+def test_another_services_image_replaces_its_name_and_is_never_pulled(build, tmp_path):
+    (tmp_path / "Dockerfile.dockerignore").write_text("secret\n")
+    *files, command = build("FROM shop-app\n", bases={"shop-app": "built:1"}, is_rebuild=True)
+    assert files == ["FROM built:1", "secret"]
+    assert "--pull" not in command

@@ -2,11 +2,13 @@
 
 from types import SimpleNamespace
 
-from stackd.cli.apply.build import _built
+from stackd.builds.docker import tag_by_content
+from stackd.builds.image_build import ImageBuild
+from stackd.cli.apply.build import _plan
 from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.cli.docker_cli import export_from_docker
+from stackd.spec.build_recipe import ServiceBuild
 from stackd.spec.document import BuildDocument
-from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, TaskSpec
 
 OPTION = "--help"
 
@@ -24,10 +26,10 @@ def test_docker_gets_no_option_from_an_image_or_a_build_setting(tmp_path):
     (tmp_path / "docker").chmod(0o755)
     variables = {"PATH": str(tmp_path)}
     build = BuildDocument(context=OPTION, dockerfile=OPTION, target=OPTION, args={OPTION: None})
-    file = SimpleNamespace(spec=SimpleNamespace(name="shop"), loaded=SimpleNamespace(builds={"web": build}), folder=".")
-    service = ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image=OPTION)), settings=ServiceSettings())
+    file = SimpleNamespace(spec=SimpleNamespace(name="shop"), folder=".")
+    plan = _plan(file, ServiceBuild("web", OPTION, OPTION, build))
 
-    _built(file, service, variables, SimpleNamespace(note=print))
+    tag_by_content(variables, ImageBuild(plan, variables).run(), OPTION)
     with open(tmp_path / "archive", "wb") as archive:
         export_from_docker(variables, OPTION, archive)
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import graphlib
+import secrets
 import tempfile
 from collections import deque
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -36,6 +39,7 @@ from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.remote import repository_of
+from stackd.spec.build_recipe import BUILT_IMAGES
 from stackd.spec.document import BuildDocument
 
 LINES_KEPT = 20
@@ -66,27 +70,49 @@ def build_missing(daemon: Daemon, environment: Mapping[str, str], requests: Sequ
     """Build and push what each request selects. A failure stops only its own stack, and is raised at the end."""
     failures: dict[str, StackdError] = {}
     requests = [replace(request, level=FEATURE_LEVEL) for request in requests]
-    orders = [order for request in requests for order in daemon.call(BUILD_ORDERS, request).items]
+    responses = [daemon.call(BUILD_ORDERS, request) for request in requests]
+    missing = {order.build: order for response in responses for order in response.items}
+    orders = missing | {order.build: order for response in responses for order in response.bases}
     if not orders:
         _note("There is no image to build.")
-    for order in orders:
-        if order.stack in failures:
-            continue
-        lines: deque[str] = deque(maxlen=LINES_KEPT)
-        try:
-            _push(daemon, environment, order, _build(environment, order, lines))
-        except StackdError as error:
-            if not error.code.startswith(_FAULTS_OF_THE_COMMIT):
-                raise
-            reason = "docker build exited with an error" if error.code == "cli.build.failed" else error.message
-            daemon.call(
-                FAIL_BUILD, FailBuildRequest(build=order.build, attempt=order.attempt, error=reason, last_lines=tuple(lines))
-            )
-            failures[order.stack] = StackdError(
-                error.code, f"the build of {order.services} has failed: {reason}", hint=error.hint
-            )
+    image_ids: dict[str, str] = {}
+    sorter = graphlib.TopologicalSorter({key: dict(order.bases).values() for key, order in orders.items()})
+    with ExitStack() as cleanup:
+        for key in sorter.static_order():
+            order = orders[key]
+            if order.stack in failures:
+                continue
+            bases = {name: _name_base(environment, image_ids[base], cleanup) for name, base in order.bases}
+            lines: deque[str] = deque(maxlen=LINES_KEPT)
+            try:
+                image_ids[key] = _build(environment, order, bases, lines)
+                if key in missing:
+                    _push(daemon, environment, order, image_ids[key])
+            except StackdError as error:
+                if not error.code.startswith(_FAULTS_OF_THE_COMMIT):
+                    raise
+                reason = "docker build exited with an error" if error.code == "cli.build.failed" else error.message
+                if key in missing:
+                    daemon.call(
+                        FAIL_BUILD, FailBuildRequest(build=key, attempt=order.attempt, error=reason, last_lines=tuple(lines))
+                    )
+                message = f"the build of {order.services} has failed: {reason}"
+                failures[order.stack] = StackdError(error.code, message, hint=error.hint)
     if errors := list(failures.values()):
         raise RolloutFailed("build.failed", "; ".join(error.message for error in errors), hint=errors[0].hint)
+
+
+def _name_base(environment: Mapping[str, str], image_id: str, cleanup: ExitStack) -> str:
+    """Give an image a name until `cleanup` ends, because BuildKit can't start from an ID."""
+    name = f"{BUILT_IMAGES}base:{secrets.token_hex(8)}"
+
+    def remove_name() -> None:
+        with suppress(StackdError):  # which must not hide the result of the builds
+            run_docker(environment, "rmi", "--no-prune", "--", name)
+
+    run_docker(environment, "tag", "--", image_id, name)
+    cleanup.callback(remove_name)
+    return name
 
 
 def _checkout() -> Path:
@@ -97,7 +123,7 @@ def _checkout() -> Path:
     return top
 
 
-def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str]) -> str:
+def _build(environment: Mapping[str, str], order: BuildOrder, bases: Mapping[str, str], lines: deque[str]) -> str:
     """Build an image from the commit's files, and return its ID. `lines` gets Docker's output."""
 
     def show(line: str) -> None:
@@ -112,22 +138,25 @@ def _build(environment: Mapping[str, str], order: BuildOrder, lines: deque[str])
         with open_commit(top, order.commit) as (committed, _):
             tree = with_env_file(committed, order.context, order.dockerfile, order.env_file)
             folder.update(list_context(tree, order.context, order.dockerfile), tree.blobs.read_all)
-        return ImageBuild(_plan(order, folder), environment, show).run()
+        return ImageBuild(_plan(order, folder, bases), environment, show).run()
 
 
-def _plan(order: BuildOrder, folder: BuildFolder) -> BuildPlan:
+def _plan(order: BuildOrder, folder: BuildFolder, bases: Mapping[str, str]) -> BuildPlan:
     section = BuildDocument(
         args=dict(order.args),
         labels=dict(order.labels),
         extra_hosts=order.extra_hosts,
         network=order.network,
         target=order.target,
+        pull=order.pull,
+        no_cache=order.no_cache,
     )
     return BuildPlan(
         subject=order.services,
         context=str(folder.context),
         dockerfile=str(folder.dockerfile),
         section=section,
+        bases=bases,
         platform=order.platform,
         is_rebuild=order.is_rebuild,
     )

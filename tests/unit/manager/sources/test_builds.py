@@ -459,7 +459,7 @@ def test_builds_are_refused_until_all_managers_know_them():
     play(story)
 
 
-def test_an_image_is_for_the_platform_of_most_nodes_while_any_node_has_that():
+def test_an_image_keeps_its_platform_while_any_node_has_that():
     async def story(manager):
         async def register(number, machine):
             description = replace(project.view.node_statuses[NODE].description, hostname=f"host{number}", arch=machine)

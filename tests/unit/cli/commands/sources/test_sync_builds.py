@@ -8,6 +8,7 @@ import tarfile
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.content import SEND_CONTENT
 from stackd.api.control.builds import BUILD_ORDERS, FAIL_BUILD, PUSH_BUILD, BuildOrder, BuildsRequest
@@ -23,7 +24,9 @@ version) [ -z "$STOPPED" ] ;;
 save) cat "$IMAGE" ;;
 image) case $4 in own:1) echo '[{"RepoDigests": []}]' ;; *) exit 1 ;; esac ;;
 pull) echo "$3" >> "$IMAGE.pulled" ;;
+tag|rmi) echo "$@" >> "$IMAGE.names" ;;
 build)
+  cat "${3#--file=}" >> "$IMAGE.dockerfiles"
   case "$*" in *--pull*) echo everything >> "$IMAGE.pulled" ;; esac
   for context; do :; done
   if [ -e "$context/broken" ]; then echo "no such package"; exit 1; fi
@@ -45,6 +48,7 @@ class Cluster:
             for name in stacks
         ]
         self._upload = b""
+        self.bases = []
         self.images = {}
         self.failures = {}
 
@@ -58,7 +62,7 @@ class Cluster:
             self.failures[request.build] = request.last_lines
         elif method is not BUILD_ORDERS:
             return SimpleNamespace(takes_layouts=False)
-        return SimpleNamespace(items=self._orders, arrived_bytes=len(self._upload), image="built")
+        return SimpleNamespace(items=self._orders, bases=self.bases, arrived_bytes=len(self._upload), image="built")
 
 
 @pytest.fixture
@@ -111,3 +115,14 @@ def test_a_fault_of_this_machine_is_not_recorded_as_the_commits(repository, tmp_
     with pytest.raises(StackdError, match="doesn't have it"):
         build(elsewhere, tmp_path)
     assert stopped.failures == elsewhere.failures == {}
+
+
+def test_another_services_image_is_built_here_under_a_passing_name_and_is_not_pushed(repository, tmp_path):
+    commit = repository.commit({"Dockerfile": "FROM shop-base\n", "base/Dockerfile": "FROM scratch\n"})
+    cluster = Cluster(commit, "shop", bases=(("shop-base", "base"),))
+    cluster.bases = [replace(cluster._orders[0], build="base", context="base", dockerfile="base/Dockerfile", bases=())]
+    build(cluster, tmp_path)
+    tagged, removed = (line.split()[-1] for line in (tmp_path / "image.names").read_text().splitlines())
+    assert (tmp_path / "image.dockerfiles").read_text() == f"FROM scratch\nFROM {tagged}\n"
+    assert removed == tagged
+    assert list(cluster.images) == ["shop"]
