@@ -7,7 +7,7 @@ import re
 from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
 from stackd.launch.application import Application, Service, words
-from stackd.launch.findings import NONE, Edit, Findings, Tag, bad_answer, service_edit
+from stackd.launch.findings import NONE, Edit, Findings, bad_answer, service_edit
 from stackd.launch.lifecycle import is_meant_to_finish
 from stackd.launch.proxies import configuration_of
 from stackd.spec.document import ServiceDocument
@@ -47,10 +47,6 @@ def choose_routes(application: Application, findings: Findings) -> None:
     for service in _candidates(application, needs_route=needs_route):
         _ask_for_route(service, findings, is_required=needs_route)
         needs_route = False
-    for key, network in application.loaded.document.networks.items():
-        if network.driver == "bridge" and not network.driver_opts and not application.is_deployed:
-            edit = Edit(("networks", key, "driver"), Tag.RESET, "a network that the cluster's proxy reaches")
-            findings.propose(f"network:{key}", f"give the network {key} the default driver", edit)
 
 
 def _candidates(application: Application, *, needs_route: bool) -> list[Service]:

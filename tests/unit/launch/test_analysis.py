@@ -23,11 +23,12 @@ DOCKERFILE = "FROM python:3\nWORKDIR /app\nCOPY . .\n"
 WEB = {"build": ".", "ports": ["80:8000"]}
 MOUNTED = WEB | {"volumes": [".:/app"]}
 DB = {"image": "postgres:15", "ports": ["5432:5432"]}
+NETWORKS = {"default": {"driver": "bridge"}}
 
 
 class Launch:
     def __init__(self, services, more=None, answers=None, values=None, untracked=(), is_deployed=False):
-        compose = json.dumps({"services": services, "volumes": {"files": {}}}, indent=1)
+        compose = json.dumps({"services": services, "volumes": {"files": {}}, "networks": NETWORKS}, indent=1)
         texts = {"compose.yaml": compose, "Dockerfile": DOCKERFILE, "app.py": "pass"} | (more or {})
         repository = Repository(GitTree({}, None, packing=MountPacker(DigestOnlyStore())), untracked)
         self.values = {".env": values.encode()} if values else {}
@@ -276,3 +277,7 @@ def test_overlays_of_a_later_environment_apply():
     }
     web = Launch({"web": WEB}).deploy(later, "staging")["web"]
     assert (ports(web), [route.host for route in web.settings.routes]) == ([25], ["staging.test"])
+
+
+def test_bridge_network_stays_as_it_is():
+    assert "networks" not in files.overlay_text(Launch({"web": WEB}).findings.values(), ())
