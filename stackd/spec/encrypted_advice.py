@@ -13,6 +13,7 @@ from stackd.spec.dotenv import VARIABLES_FILE
 from stackd.spec.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.names import scoped
 from stackd.spec.placeholders import PLACEHOLDER
 from stackd.spec.problems import Problems
@@ -20,6 +21,7 @@ from stackd.spec.stack import StackSpec
 
 INHERITED = "environment.inherited"
 
+_PRODUCTION = ("prod", "production")
 _MISSING = ("spec.variable.unset", "spec.variable.required")
 
 
@@ -60,7 +62,7 @@ def inheritance_message(stack: str, path: str, names: Sequence[str]) -> str:
 def warn_of_inherited_values(stack: StackSpec, around: LoadContext, overrides: Sequence[FileText], problems: Problems) -> None:
     """Name the encrypted values that an environment takes from files that are neither named after it nor in its overlay."""
     environment = around.named_environment.name
-    if not (environment or around.named_environment.suffix):
+    if _is_production(around.named_environment):
         return
     overlays = [layer.text.decode(errors="replace") for layer in overrides if _is_own(layer.file, around)]
     hint = "to give it values of its own, deploy it with --environment NAME"
@@ -78,6 +80,13 @@ def advise_on_missing_variables(around: LoadContext, problems: Problems) -> None
     """Add the command that sets a variable to the hints of those that are missing."""
     if around.variable_files is None:  # --env-file replaces that file
         problems.extend_hints(_MISSING, f"to keep a secret value in git, run {_edit_command(_own_file(around))}")
+
+
+def _is_production(environment: NamedEnvironment) -> bool:
+    """Return True for the deployment to which the common files belong. Any other suffix marks a copy, such as a preview."""
+    if not environment.name:
+        return not environment.suffix
+    return environment.name in _PRODUCTION and environment.suffix.lstrip("-_") in ("", *_PRODUCTION)
 
 
 def _own_file(around: LoadContext) -> str:

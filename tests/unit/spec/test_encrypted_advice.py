@@ -47,3 +47,14 @@ def test_files_that_are_named_after_an_environment_or_in_its_overlay_are_its_own
 def test_missing_variable_leads_to_the_file_that_would_supply_it(environment, file):
     (warning,) = warnings_of("spec.variable.unset", service_file("command: run $NEW"), environment)
     assert warning.hint.endswith(f"`stackd secret edit {file}`")
+
+
+@pytest.mark.parametrize(
+    ("name", "suffix", "is_told"),
+    [("production", "", False), ("prod", "-prod", False), ("production", "-pr-7", True), ("", "-pr-7", True)],
+)
+def test_common_values_belong_to_production_but_not_to_its_copies(name, suffix, is_told):
+    tree = text_tree(FILES | {"shop.yaml": service_file("environment: [MAIL]")})
+    found = StackReader({}, named_environment=NamedEnvironment(name, suffix)).read(tree, "ops")
+    assert found.stacks
+    assert any(warning.code == "environment.inherited" for warning in found.warnings) == is_told
