@@ -83,11 +83,14 @@ def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path
             ("Go on?", "y\n"),
             ("==> push", "\x03"),
         ]
+        laptop.converse(laptop.launch_command(), [*dialogue[:2], ("Host name for web", "\x03")])
+        laptop.environment["EDITOR"] = "true"
         code, screen = laptop.converse(laptop.launch_command(), dialogue)
         assert code != 0
         assert laptop.gitea.token not in screen
         laptop.run(f"{laptop.launch_command()} --yes --token-file ~/token")
         assert laptop.run("git rev-list --count origin/main") == "2\n"
+        assert not list(laptop.folder.glob(".git/stackd-*"))
         key = (tmp_path / ".config/stackd/shop-recovery.txt").read_text()
 
         create_shop(laptop, "blog", FILES | {"Dockerfile": FILES["Dockerfile"] + "RUN false\n"})

@@ -36,6 +36,9 @@ class Checkout:
     def head(self) -> str:
         return self._value("rev-parse", "--quiet", "--verify", "HEAD")
 
+    def git_directory(self) -> Path:
+        return Path(self._run("rev-parse", "--absolute-git-dir").removesuffix("\n"))
+
     def read(self, path: str) -> bytes | None:
         """Return a file of the working tree, or None if there is none."""
         return read_path(self.top / path) if (self.top / path).is_file() else None

@@ -145,7 +145,7 @@ def _decide(session: Session, draft: Draft, outline: Application) -> None:
     values = {} if session.is_deployed else collect_values(session, outline)
     application = production.with_values(draft.repository, outline.file, session.environment, values)
     while any(values.values()) and _wants_to_correct(session, application):
-        values = edit_again(session, values)
+        values = edit_again(session, outline.file.folder, values)
         application = production.with_values(draft.repository, outline.file, session.environment, values)
     application.is_deployed = session.is_deployed
     if errors := application.loaded.problems.errors():

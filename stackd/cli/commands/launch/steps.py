@@ -16,6 +16,7 @@ from stackd.cli.commands.launch.server import MANAGER, STOPPED, admin_name
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL
 from stackd.cli.commands.launch.target import Target
+from stackd.cli.commands.launch.typed_values import forget_typed
 from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source
 from stackd.gitops.stack_needs import allowlist_entries, denied_host_access
@@ -98,6 +99,7 @@ class Deployment:
         for path, data in files.items():
             (checkout.top / path).parent.mkdir(parents=True, exist_ok=True)
             replace_file(checkout.top / path, data)
+            forget_typed(self.session, path)
         checkout.commit(list(files))
 
     def _open_entry(self) -> None:

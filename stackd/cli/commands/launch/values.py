@@ -1,4 +1,4 @@
-"""Gets production's variables from the user. They are kept in memory until they are encrypted."""
+"""Gets production's variables from the user. Only the editor gets them as a plain file."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import click
 
 from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.commands.launch.session import Session
+from stackd.cli.commands.launch.typed_values import keep_typed, read_typed
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.launch import env_files
@@ -62,9 +63,16 @@ def _given_files(entries: tuple[str, ...], paths: list[str]) -> Mapping[str, str
 
 
 def _ask(session: Session, application: Application, paths: list[str], version: str) -> str:
-    """Open an editor on a copy of the laptop's values, or of the repository's example."""
+    """Open an editor on what was typed in an earlier run, or on a copy of the laptop's values or the repository's example."""
     folder = application.file.folder
-    local = session.checkout.read(joined(folder, version)) or session.checkout.read(joined(folder, paths[0])) or b""
+    own = joined(folder, version)
+    typed = read_typed(session, own + ENCRYPTED_SUFFIX)
+    if typed is not None:
+        click.echo(f"Continuing with the values that you typed for {own}. --env-file replaces them.")
+        if session.interview.is_attended and not session.options.dry_run:
+            return _edit(session, typed, own)
+        return _checked(typed, own)
+    local = session.checkout.read(own) or session.checkout.read(joined(folder, paths[0])) or b""
     text = env_files.first_draft(application, paths[0], decoded(local, paths[0]))
     if session.options.dry_run:
         click.echo(f"This dry run takes the values for {paths[0]} from the checkout. Pass --env-file to use production's.")
@@ -72,12 +80,12 @@ def _ask(session: Session, application: Application, paths: list[str], version: 
     if not session.interview.is_attended:
         options = " ".join(f"--env-file {path}=FILE" for path in env_files.env_files_of(application))
         raise Refused("launch.unsettled", f"cannot launch without production's values for {paths[0]}", hint=f"pass `{options}`")
-    return _edit(session, text.encode(), version)
+    return _edit(session, text.encode(), own)
 
 
-def edit_again(session: Session, values: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
+def edit_again(session: Session, folder: str, values: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
     """Let the user correct the values that aren't encrypted yet."""
-    versions = {path: env_files.own_version(path, session.environment) for path in values}
+    versions = {path: joined(folder, env_files.own_version(path, session.environment)) for path in values}
     texts = {versions[path]: data for path, data in values.items() if data is not None}
     edited = {version: env_files.with_any_variable(_edit(session, data, version)).encode() for version, data in texts.items()}
     return {path: edited.get(version) for path, version in versions.items()}
@@ -87,6 +95,8 @@ def _edit(session: Session, data: bytes, version: str) -> str:
     while True:
         click.prompt(f"Press Enter to edit production's variables ({version})", default="", show_default=False)
         data = run_editor(data, posixpath.basename(version), session.invocation.environment)
+        if not session.options.dry_run:
+            keep_typed(session, version + ENCRYPTED_SUFFIX, data)
         try:
             return _checked(data, version)
         except SpecErrors as error:

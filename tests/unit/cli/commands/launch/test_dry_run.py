@@ -2,6 +2,7 @@
 
 import json
 
+import click
 import pytest
 
 from stackd.cli.commands.launch import surroundings, workflow
@@ -130,3 +131,33 @@ def test_commit_leaves_other_staged_files_alone(shop):
     shop.git("add", "mine")
     Checkout(shop.path).commit([".env.production.enc"])
     assert shop.git("show", "--name-only", "--format=") == ".env.production.enc"
+
+
+@pytest.fixture
+def stopped_after_typing(launch, stackd, monkeypatch):
+    """Type a value, and press Ctrl-C at the next question."""
+
+    def prompt(text, **_):
+        if "Press Enter to edit" not in text:
+            raise click.Abort
+
+    stackd.environment["EDITOR"] = "sed -i s/API_KEY=laptop-key/TYPED_KEY=live-key/"
+    with monkeypatch.context() as patch:
+        patch.setattr(workflow, "will_ask", lambda *_, **__: True)
+        patch.setattr(click, "prompt", prompt)
+        assert launch().code != 0
+
+
+@pytest.mark.usefixtures("stopped_after_typing")
+def test_typed_values_outlive_a_stop_without_a_plain_copy(launch, tmp_path):
+    assert "+TYPED_KEY=(encrypted)" in launch("--dry-run", *ANSWERS[:4]).out
+    assert "TYPED_KEY" not in launch("--dry-run", *ANSWERS).out
+    assert [path.name for path in tmp_path.rglob("*") if path.is_file() and b"live-key" in path.read_bytes()] == ["live.env"]
+
+
+@pytest.mark.usefixtures("stopped_after_typing")
+def test_typed_values_without_their_key_are_asked_for_again(launch, tmp_path):
+    next(tmp_path.rglob("launch-key.txt")).write_text("damaged")
+    done = launch("--yes", *ANSWERS[:4])
+    assert "cannot use the values that you typed" in done.out
+    assert "--env-file .env=FILE" in done.err
