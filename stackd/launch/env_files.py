@@ -117,6 +117,13 @@ def first_draft(application: Application, path: str, local: str) -> str:
     return "\n".join(lines) + "\n"
 
 
+def with_required_values(application: Application, text: str, value: str) -> str:
+    """Give `value` to the variables that an env file leaves empty, and without which the Compose files don't load."""
+    required = {problem.subject for problem in application.loaded.problems.errors() if problem.code in UNSET}
+    empty = [name for name, present in values_in(text.encode()).items() if name in required and not present]
+    return text + "".join(f"{name}={value}\n" for name in empty)
+
+
 def with_profiles(text: str, profiles: Sequence[str], *, replaces: bool) -> str:
     """Set the active profiles in the text of an env file. Its own choice stays, unless `replaces`."""
     if PROFILES in values_in(text.encode()) and not replaces:

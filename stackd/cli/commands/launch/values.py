@@ -22,6 +22,9 @@ from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
 
+_SAMPLE_VALUE = "sample.test"
+"""What a dry run takes for a required variable. It is valid as a host name too."""
+
 
 def collect_values(session: Session, application: Application) -> dict[str, bytes | None]:
     """Return production's text for each env file of an application, or None if that is already encrypted."""
@@ -75,8 +78,8 @@ def _ask(session: Session, application: Application, paths: list[str], version: 
     local = session.checkout.read(own) or session.checkout.read(joined(folder, paths[0])) or b""
     text = env_files.first_draft(application, paths[0], decoded(local, paths[0]))
     if session.options.dry_run:
-        click.echo(f"This dry run takes the values for {paths[0]} from the checkout. Pass --env-file to use production's.")
-        return text
+        click.echo(f"This dry run takes the values for {paths[0]} from the checkout, or makes them up. --env-file sets them.")
+        return env_files.with_required_values(application, text, session.options.domain.partition(",")[0] or _SAMPLE_VALUE)
     if not session.interview.is_attended:
         options = " ".join(f"--env-file {path}=FILE" for path in env_files.env_files_of(application))
         raise Refused("launch.unsettled", f"cannot launch without production's values for {paths[0]}", hint=f"pass `{options}`")

@@ -161,3 +161,9 @@ def test_typed_values_without_their_key_are_asked_for_again(launch, tmp_path):
     done = launch("--yes", *ANSWERS[:4])
     assert "cannot use the values that you typed" in done.out
     assert "--env-file .env=FILE" in done.err
+
+
+def test_dry_run_needs_no_value_for_a_required_variable(launch, shop):
+    shop.commit({"compose.yaml": COMPOSE.replace("DB_HOST: db", "SITE: '${SITE:?}'")})
+    assert "+SITE=(encrypted)" in launch("--dry-run", *ANSWERS[:4]).out
+    assert '"SITE" must be set' in launch("--yes", *ANSWERS).err
