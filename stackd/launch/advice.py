@@ -26,6 +26,8 @@ def advice_for(application: Application, encrypted: Iterable[str]) -> Iterator[t
 def _instruction(edit: Edit) -> str:
     if edit.value is Tag.RESET:
         return f"Remove {'.'.join(edit.path)}."
+    if edit.path[0] == "x-stackd":
+        return f"Set `{'.'.join(edit.path)}: {inline(edit.value)}`."
     _, owner, first, *rest = edit.path
     value = edit.value
     for key in reversed(rest):

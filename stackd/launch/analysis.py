@@ -22,6 +22,7 @@ def analyze(application: Application, answers: Mapping[str, str]) -> list[Findin
     routes.link_tiers(draft, findings)
     variables.supply_images(draft, findings)
     mounts.settle_mounts(draft, findings)
+    sharing.propose_defaults(draft, findings)
     for service in routes.serving_services(draft):
         routes.choose_ready_path(draft, service, findings)
         sharing.settle_overlap(draft, service, findings)

@@ -3,18 +3,52 @@
 from __future__ import annotations
 
 import posixpath
+from collections.abc import Mapping, Sequence
 
+from stackd.gitops.settings import load_settings
 from stackd.launch import written_files
 from stackd.launch.application import Application, Service, words
-from stackd.launch.findings import Findings, service_edit
+from stackd.launch.findings import NO, Edit, Finding, Findings, service_edit
 from stackd.launch.repository import contains, joined
 from stackd.spec.document import MountDocument
 from stackd.spec.mount_targets import holds_database
+from stackd.spec.read.defaults import PROPOSED_DEFAULTS, includes_defaults
 from stackd.spec.shared_mounts import outline_container
-from stackd.spec.stack import MountType
+from stackd.spec.stack import MountType, StackSpec, UpdateOrder
 
 _SHAREABLE = written_files.UPLOAD_FOLDERS | {"assets", "certbot", "exports", "images", "log", "logs", "static", "staticfiles"}
 _SCHEDULERS = frozenset({"beat", "cron", "crond", "supercronic", "supervisord"})
+
+
+def propose_defaults(application: Application, findings: Findings) -> None:
+    """Propose the `defaults` line to a stack that lacks it. It is the key that lets two versions run at once."""
+    repository = application.repository
+    file = application.file
+    settings, _ = load_settings(repository.tree.files(""))
+    environment = application.loaded.around.named_environment
+    configured = settings.for_environment(environment).rules_for(file.name, file.path).defaults
+    if not configured and not application.is_deployed:
+        configured = PROPOSED_DEFAULTS  # the new settings will have it
+    lines = {service.document.extension.defaults or configured for service in application.services.values()}
+    if all(includes_defaults(line, PROPOSED_DEFAULTS) for line in lines):
+        return
+    effect = "a new version starts beside the old one where that is safe, and a failed release returns"
+    text = f"use the defaults of {PROPOSED_DEFAULTS}, which may restart each service once: {effect}"
+    findings.propose("defaults", text, Edit(("x-stackd", "defaults"), PROPOSED_DEFAULTS, effect))
+
+
+def review_overlap(stack: StackSpec, decided: Sequence[Finding], answers: Mapping[str, str]) -> list[Finding]:
+    """Name the services that may run twice by the user's answers, and still stop first in the resulting stack."""
+    findings = Findings(answers)
+    declined = {finding.key.partition(":")[0] for finding in decided if finding.answer == NO}
+    for service in stack.services:
+        name = service.name
+        may_overlap = f"{name}.single" in declined and declined.isdisjoint(("defaults", f"{name}.share"))
+        if not may_overlap or service.settings.update.order is UpdateOrder.START_FIRST:
+            continue
+        cause = "two versions can't share a port on the host, a fixed address, a device or a `network_mode`"
+        findings.note(f"{name}.pause", f"{name} still stops for each release, so a broken one costs requests: {cause}")
+    return findings.items
 
 
 def settle_overlap(application: Application, service: Service, findings: Findings) -> None:

@@ -281,3 +281,12 @@ def test_overlays_of_a_later_environment_apply():
 
 def test_bridge_network_stays_as_it_is():
     assert "networks" not in files.overlay_text(Launch({"web": WEB}).findings.values(), ())
+
+
+@pytest.mark.parametrize("line", ["", 'defaults: "1.2"', 'defaults: "1.3"'])
+def test_deployed_program_that_may_run_twice_does_so_whatever_its_defaults_were(line):
+    settings = f"dialect: compose\nbuild: true\nenvironments: {{production: {{}}}}\n{line}\n"
+    launch = Launch({"web": WEB | {"volumes": ["files:/app/uploads"]}}, {".stackd.yaml": settings}, is_deployed=True)
+    stack = launch.deploy({".stackd.yaml": files.settings_text(settings, FILE, "production", is_deployed=True)})
+    assert stack["web"].settings.update.order == "start-first"
+    assert ("defaults" in launch.findings) == ("1.3" not in line)

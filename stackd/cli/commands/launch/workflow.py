@@ -32,6 +32,7 @@ from stackd.cli.local_commit import open_commit
 from stackd.gitops.mount_packing import MountPacker
 from stackd.launch.files import overlay_path
 from stackd.launch.repository import Repository
+from stackd.launch.sharing import review_overlap
 
 _SHOWN_FILES = 10
 
@@ -65,6 +66,7 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
     release = load_release(session, draft)
     report |= {"stack": release.name, "files": [*draft.secrets, *draft.files], "steps": [], "urls": []}
     _check_domain(session, draft, release)
+    session.interview.settle(partial(review_overlap, release.stack.spec, session.interview.findings))
     if not has_cluster:
         _show_commit(session, draft)
         click.echo("\nNo cluster was asked, so the server, DNS and the remote are unchecked. Nothing was changed.")

@@ -167,3 +167,9 @@ def test_dry_run_needs_no_value_for_a_required_variable(launch, shop):
     shop.commit({"compose.yaml": COMPOSE.replace("DB_HOST: db", "SITE: '${SITE:?}'")})
     assert "+SITE=(encrypted)" in launch("--dry-run", *ANSWERS[:4]).out
     assert '"SITE" must be set' in launch("--yes", *ANSWERS).err
+
+
+def test_service_that_cannot_run_twice_after_all_is_named(launch, shop):
+    assert "still stops" not in launch("--dry-run", *ANSWERS).out
+    shop.commit({"compose.yaml": COMPOSE.replace(':8000"]', ':8000", {target: 22, published: 2222, mode: host}]')})
+    assert "web still stops for each release" in launch("--dry-run", *ANSWERS).out
