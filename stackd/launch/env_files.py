@@ -23,6 +23,7 @@ PRODUCTION = "production"
 PROFILES = "COMPOSE_PROFILES"
 UNSET = ("spec.variable.unset", "spec.variable.required")
 
+_EXPANDED_LINE = re.compile(r"^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*[=:][ \t]*([^'\s].*)", re.MULTILINE)
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
 
 
@@ -101,6 +102,15 @@ def readable_names(application: Application) -> set[str]:
     for service in application.services.values():
         names.update(name for name, value in service.document.build.args.items() if value is None)
     return names
+
+
+def with_used_names(names: set[str], text: str) -> set[str]:
+    """Add the variables from which an env file makes the values of `names`, as in `VITE_TITLE=${TITLE}`."""
+    found = set(names)
+    for name, written in reversed(_EXPANDED_LINE.findall(text)):
+        if name in found:
+            found.update(_REFERENCE.findall(written.partition(" #")[0]))
+    return found - {""}
 
 
 def first_draft(application: Application, path: str, local: str) -> str:

@@ -54,6 +54,8 @@ class Finding:
     edits: list[Edit] = field(default_factory=list)
     advice: str = ""
     """The text for a user who isn't asked this question."""
+    readable: list[str] = field(default_factory=list)
+    """The variables of `.env` that its answer needs unencrypted."""
 
     @property
     def blocks(self) -> bool:

@@ -228,12 +228,30 @@ def test_example_passwords_are_named_without_their_values():
     assert "hunter2" not in repr(launch.findings)
 
 
-def test_public_variables_of_a_build_need_arguments():
-    values = "VITE_API=https://api.test"
-    assert Launch({"web": WEB}, {"Dockerfile": f"{DOCKERFILE}RUN npm run build"}, values=values).blocking == ["web.build:.env"]
-    launch = Launch({"web": WEB}, {"Dockerfile": f"{DOCKERFILE}ARG VITE_API\nRUN npm run build"}, values=values)
-    assert [edit.value for edit in launch.findings["web.arguments"].edits] == ["${VITE_API}"]
+@pytest.mark.parametrize(
+    ("step", "answer", "readable", "written"),
+    [
+        ("RUN npm run build", None, ["VITE_API"], [".env"]),
+        ("ARG VITE_API=\nRUN npm run build", None, ["VITE_API"], [".env", "${VITE_API}"]),
+        ("RUN make", None, [], []),
+        ("RUN make", "THEME", ["THEME"], [".env"]),
+        ("COPY .env .", None, [], [".env"]),
+    ],
+)
+def test_build_gets_an_env_file_with_the_public_variables(step, answer, readable, written):
+    answers = {"web.build:.env": answer} if answer else {}
+    launch = Launch({"web": WEB}, {"Dockerfile": DOCKERFILE + step}, answers, "VITE_API=https://api.test\nTHEME=dark")
+    finding = launch.findings["web.build:.env"]
+    assert (finding.readable, [edit.value for edit in finding.edits]) == (readable, written)
     assert launch.deploy()
+
+
+def test_public_variables_of_another_env_file_need_arguments():
+    services = {"web": WEB | {"build": "ui"}}
+    more = {"ui/.env.production": "VITE_API=https://api.test", "ui/Dockerfile": f"{DOCKERFILE}RUN npm run build"}
+    assert Launch(services, more).blocking == ["web.build:ui/.env"]
+    launch = Launch(services, more | {"ui/Dockerfile": f"{DOCKERFILE}ARG VITE_API\nRUN npm run build"})
+    assert [edit.value for edit in launch.findings["web.arguments"].edits] == ["https://api.test"]
 
 
 @pytest.mark.parametrize(

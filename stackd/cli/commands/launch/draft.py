@@ -154,13 +154,15 @@ def _decide(session: Session, draft: Draft, outline: Application) -> None:
     draft.files[files.overlay_path(outline.file)] = files.overlay_text(findings, values).encode()
     draft.is_new = True
     readable = env_files.readable_names(production.with_values(draft.repository, draft.file, session.environment, values))
+    readable.update(name for finding in findings for name in finding.readable)
     for path, data in values.items():
         if data is None:
             continue
         encrypted = _encrypted_path(session, outline.file, path)
         draft.secrets[encrypted] = data
         is_interpolated = encrypted == _encrypted_path(session, outline.file, VARIABLES_FILE)
-        plain = {name: value for name, value in env_files.values_in(data).items() if is_interpolated and name in readable}
+        needed = env_files.with_used_names(readable, data.decode())
+        plain = {name: value for name, value in env_files.values_in(data).items() if is_interpolated and name in needed}
         session.interview.settle(partial(_review_readable, plain))
         draft.readable[encrypted] = sorted(plain)
 
@@ -184,7 +186,8 @@ def _review_readable(plain: Mapping[str, str], answers: Mapping[str, str]) -> li
     findings = Findings(answers)
     for name, value in plain.items():
         if passwords_in(name, value):
-            text = f"{name} looks secret, but would be committed readable. Use it only in `environment` or `command`."
+            remedy = "If it is, keep it from builds, and use it only in `environment` or `command`."
+            text = f"{name} looks secret, but would be committed readable. {remedy}"
             findings.obstruct(f"readable:{name}", text)
     return findings.items
 

@@ -173,3 +173,12 @@ def test_service_that_cannot_run_twice_after_all_is_named(launch, shop):
     assert "still stops" not in launch("--dry-run", *ANSWERS).out
     shop.commit({"compose.yaml": COMPOSE.replace(':8000"]', ':8000", {target: 22, published: 2222, mode: host}]')})
     assert "web still stops for each release" in launch("--dry-run", *ANSWERS).out
+
+
+def test_variables_of_a_build_stay_readable_with_those_that_they_use(launch, shop, tmp_path):
+    shop.commit({"Dockerfile": FILES["Dockerfile"] + "RUN npm run build\n"})
+    write(tmp_path, {"live.env": PRODUCTION + 'TITLE=Shop\nVITE_TITLE="${TITLE}"\n'})
+    assert {"+TITLE=Shop", "+VITE_TITLE=Shop", "+API_KEY=(encrypted)"} <= set(launch("--dry-run", *ANSWERS).out.splitlines())
+    assert "invalid answer" in launch("--yes", *ANSWERS, "--answer", "web.build:.env=TITEL").err
+    write(tmp_path, {"live.env": PRODUCTION + "VITE_TITLE=$API_KEY\n"})
+    assert "settled: readable:API_KEY" in launch("--yes", *ANSWERS).err
