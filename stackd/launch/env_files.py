@@ -130,16 +130,22 @@ def first_draft(application: Application, path: str, local: str) -> str:
 def with_required_values(application: Application, text: str, value: str) -> str:
     """Give `value` to the variables that an env file leaves empty, and without which the Compose files don't load."""
     required = {problem.subject for problem in application.loaded.problems.errors() if problem.code in UNSET}
-    empty = [name for name, present in values_in(text.encode()).items() if name in required and not present]
-    return text + "".join(f"{name}={value}\n" for name in empty)
+    for name, present in values_in(text.encode()).items():
+        if name in required and not present:
+            text = _with_value(text, name, value)
+    return text
 
 
 def with_profiles(text: str, profiles: Sequence[str], *, replaces: bool) -> str:
     """Set the active profiles in the text of an env file. Its own choice stays, unless `replaces`."""
     if PROFILES in values_in(text.encode()) and not replaces:
         return text
-    others = re.sub(rf"(?m)^\s*(export\s+)?{PROFILES}\s*=.*", "", text)
-    return f"{others}\n{PROFILES}={','.join(profiles)}\n"
+    return _with_value(text, PROFILES, ",".join(profiles))
+
+
+def _with_value(text: str, name: str, value: str) -> str:
+    others = re.sub(rf"(?m)^\s*(export\s+)?{re.escape(name)}\s*=.*", "", text)
+    return f"{others}\n{name}={value}\n"
 
 
 def with_any_variable(text: str) -> str:

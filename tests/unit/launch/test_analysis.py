@@ -26,11 +26,17 @@ DB = {"image": "postgres:15", "ports": ["5432:5432"]}
 NETWORKS = {"default": {"driver": "bridge"}}
 
 
+class NoBlobs:
+    def read_all(self, object_ids):
+        assert not object_ids
+        return iter(())
+
+
 class Launch:
     def __init__(self, services, more=None, answers=None, values=None, untracked=(), is_deployed=False):
         compose = json.dumps({"services": services, "volumes": {"files": {}}, "networks": NETWORKS}, indent=1)
         texts = {"compose.yaml": compose, "Dockerfile": DOCKERFILE, "app.py": "pass"} | (more or {})
-        repository = Repository(GitTree({}, None, packing=MountPacker(DigestOnlyStore())), untracked)
+        repository = Repository(GitTree({}, NoBlobs(), packing=MountPacker(DigestOnlyStore())), untracked)
         self.values = {".env": values.encode()} if values else {}
         self.application = with_values(repository.with_files(encoded(texts)), FILE, "production", self.values)
         self.application.is_deployed = is_deployed
