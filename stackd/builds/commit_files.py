@@ -22,7 +22,7 @@ _MAX_POINTER_BYTES = 1024
 
 
 def list_context(tree: GitTree, context: str, dockerfile: str) -> tuple[ContextFile, ...]:
-    """Return the files of a build. `tree` is the whole commit, and both paths start at the repository's root.
+    """Return the files that a build doesn't ignore. `tree` is the whole commit, and both paths start at the repository's root.
 
     Raises StackdError spec.file.escapes or build.context.*.
     """
@@ -43,23 +43,38 @@ def list_context(tree: GitTree, context: str, dockerfile: str) -> tuple[ContextF
         raise StackdError("build.context.missing", message, hint="commit it, or correct build.dockerfile")
 
     patterns = ignore_patterns(tree, (own_ignore_file, ignore_file))
-    flaws = _find_flaws(tree, paths)
     sources = {}
+    ignored = []
     for path in paths:
         name = path[len(context) :].lstrip("/")
-        if path not in flaws:
+        if is_ignored(name, patterns):
+            ignored.append(name)
+        else:
             sources[f"{CONTEXT}/{name}"] = path
-        elif not is_ignored(name, patterns):
-            hint = "commit its content as ordinary files, download it in the Dockerfile, or list it in .dockerignore"
-            raise StackdError("build.context.incomplete", f"the build context has {path!a}, which {flaws[path]}", hint=hint)
+    if flaws := _find_flaws(tree, list(sources.values())):
+        path = min(flaws)
+        hint = "commit its content as ordinary files, download it in the Dockerfile, or list it in .dockerignore"
+        raise StackdError("build.context.incomplete", f"the build context has {path!a}, which {flaws[path]}", hint=hint)
     for name, found in resolved.items():
         sources.pop(name, None)
         if found is not None:
             sources[name] = found
-    return tuple(
+    files = tuple(
         ContextFile(path=name, mode=tree.entries[path].mode, object_id=tree.entries[path].object_id)
         for name, path in sources.items()
     )
+    return files + _folder_keepers(ignored, patterns)
+
+
+def _folder_keepers(ignored: Sequence[str], patterns: Sequence[str]) -> tuple[ContextFile, ...]:
+    """Return an empty file in place of one `ignored` file of each folder that Docker keeps, as it does for `logs/*`."""
+    keepers: dict[str, str] = {}
+    for folder, name in {posixpath.dirname(name): name for name in filter(_is_utf8, ignored)}.items():
+        while folder and is_ignored(folder, patterns):
+            folder = posixpath.dirname(folder)
+        if folder:
+            keepers[folder] = name
+    return tuple(ContextFile(path=f"{CONTEXT}/{name}", mode="100644", object_id="") for name in keepers.values())
 
 
 def _find_file(tree: GitTree, path: str) -> str | None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -30,7 +30,10 @@ _INDEX = "index"
 
 
 class ContextFile(Record):
-    """A file of a build. `path` is relative to the build's folder, and `mode` and `object_id` are git's."""
+    """A file of a build. `path` is relative to the build's folder, and `mode` and `object_id` are git's.
+
+    A file without an `object_id` is empty.
+    """
 
     path: str
     mode: str
@@ -60,7 +63,7 @@ class BuildFolder:
     def update(self, files: Sequence[ContextFile], read_all: Callable[[Sequence[str]], Iterable[bytes]]) -> None:
         """Make the folder hold exactly `files`. `read_all` yields the contents of git objects. Raises StackdError, OSError."""
         missing = [files[index] for index in self.begin(files)]
-        for file, data in zip(missing, read_all([file.object_id for file in missing]), strict=True):
+        for file, data in zip(missing, read_files(missing, read_all), strict=True):
             self.write(file, data)
         self.finish()
 
@@ -128,6 +131,14 @@ class BuildFolder:
             target.mkdir(exist_ok=True)
             target.chmod(0o755)
             self._directories.add(path)
+
+
+def read_files(files: Sequence[ContextFile], read_all: Callable[[Sequence[str]], Iterable[bytes]]) -> Iterator[bytes]:
+    """Yield the content of each file. `read_all` yields those of git objects."""
+    contents = iter(read_all([file.object_id for file in files if file.object_id]))
+    for file in files:
+        yield next(contents) if file.object_id else b""
+    yield from contents  # none are left, but the reader must reach its end
 
 
 def _open_no_link(path: str, flags: int) -> int:

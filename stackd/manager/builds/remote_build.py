@@ -22,7 +22,7 @@ from stackd.api.rpc.codec import MAX_MESSAGE_BYTES
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
 from stackd.builds.commit_files import list_context
-from stackd.builds.folder import ContextFile
+from stackd.builds.folder import ContextFile, read_files
 from stackd.content.store import ContentStore
 from stackd.engine.state.builds import Build
 from stackd.engine.state.values import PushedImage
@@ -127,7 +127,7 @@ def _batches(blobs: Blobs, files: Sequence[ContextFile], missing: Sequence[int])
     """Yield the `missing` files in batches of about one piece. Only one file is in memory at a time."""
     pieces: list[FilePiece] = []
     size_bytes = 0
-    for index, data in zip(missing, blobs.read_all([files[index].object_id for index in missing]), strict=True):
+    for index, data in zip(missing, read_files([files[index] for index in missing], blobs.read_all), strict=True):
         for start in range(0, len(data) or 1, PIECE_BYTES):
             pieces.append(FilePiece(index=index, data=data[start : start + PIECE_BYTES], is_continued=start > 0))
             size_bytes += len(pieces[-1].data) + _FILE_BYTES

@@ -112,3 +112,12 @@ def test_a_file_whose_name_is_not_utf8_is_refused(tmp_path):
 
     with pytest.raises(StackdError, match="has a name that is not UTF-8"):
         write(tmp_path, {"Dockerfile": "FROM a", name: "menu"})
+
+
+def test_ignored_files_are_not_read_and_their_folder_stays_if_docker_keeps_it(tmp_path):
+    ignored = dict.fromkeys(("video.mp4", "docs/a/b", "logs/1", "logs/2"), "large")
+    files = {"Dockerfile": "FROM a", ".dockerignore": "*.mp4\ndocs\nlogs/*\n!logo.mp4\nDockerfile", "logo.mp4": "small"}
+
+    assert b"large" not in write(tmp_path, files | ignored)
+    assert names_in(tmp_path / "context") == [".dockerignore", "logo.mp4", "logs", "logs/2"]
+    assert BuildFolder(tmp_path).dockerfile.read_text() == "FROM a"
