@@ -92,6 +92,8 @@ class BuilderHandlers:
         found = self._view().nodes.get(node)
         if found is not None and found.availability is Availability.DRAIN:
             return api.BuilderFindingView(message=f"the builder {name} can build, and runs no tasks")
+        if len(self._view().nodes) == 1:
+            return api.BuilderFindingView(message=f"the builder {name} can build")
         message = (
             f"builds on {name} have no hard limit for memory or disk space: stackd stops a build when either runs low, "
             "but one that takes them very fast can harm the tasks there"

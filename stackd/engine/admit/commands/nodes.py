@@ -17,6 +17,7 @@ from stackd.engine.slots.reported_data import record_reported_data
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.start_ports import start_ports_after
 from stackd.engine.slots.stranded import adopt_stranded
+from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.ledger import is_schedulable
@@ -24,6 +25,7 @@ from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal, is_valid_transition
 from stackd.engine.state.values import NodeState, Role
+from stackd.engine.state.volume_copies import node_argument
 
 
 def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
@@ -57,7 +59,25 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
     applied = _put_status(draft, dirty, before, with_tunnel_address(draft, before, status))
     if before is not None and before.state is NodeState.DOWN:
         adopt_stranded(draft, given.id, given.running)
+    if before is not None and before.description.hostname not in ("", given.description.hostname):
+        _rename_builder(draft, given.id, before.description.hostname)
     return applied
+
+
+def _rename_builder(draft: Draft, node_id: NodeId, old_name: str) -> None:
+    """Keep a node the builder of the sources that know it by its old host name, unless that name still finds a node."""
+    if any(status.description.hostname == old_name for status in draft.node_statuses.values()):
+        return
+    entries = {entry.name for entry in declaration(draft).nodes if entry.node_id in draft.nodes}
+    if old_name in entries or old_name in draft.nodes:
+        return
+    name = node_argument(draft, node_id)
+    if name in entries or name in draft.nodes:  # these are looked up before host names
+        name = node_id
+    for source in list(draft.sources.values()):
+        if source.builder == old_name:
+            draft.put(msgspec.structs.replace(source, builder=name))
+            draft.event("source.changed", source.name, f"its builder {old_name} is now named {name}")
 
 
 def _state_of(view: Draft, before: NodeStatus | None, given: RegisterNode) -> NodeState:

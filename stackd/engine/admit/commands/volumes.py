@@ -266,7 +266,9 @@ def _copies(view: View, name: str) -> list[Volume]:
 def _check_idle(view: View, copy: Volume) -> None:
     """Raise Refusal if a starting or running task uses this node's copy of a volume."""
     if task_using(view, copy) is not None:
-        hint = "stop the task first: drain the node, or scale the service to 0"
+        hint = "stop the task first: scale the service to 0"
+        if len(view.nodes) > 1:
+            hint += ", or drain the node"
         raise Refusal("volume.in_use", f"volume {copy.name} is in use by a task on {copy.hostname}", hint)
 
 

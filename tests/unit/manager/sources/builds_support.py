@@ -7,6 +7,7 @@ import hashlib
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.builds import BUILD_ORDERS, PUSH_BUILD, BuildsRequest, PushBuildRequest
 from stackd.api.rpc.method import Caller
@@ -19,6 +20,7 @@ from stackd.engine.admit.inputs import (
     PutUser,
     RecordBuild,
     RecordBuildFailure,
+    RegisterNode,
 )
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
@@ -29,7 +31,8 @@ from stackd.manager.sources.options import SyncOptions
 from stackd.spec.build_recipe import built_name
 from tests.explore import virtual_cli
 from tests.explore.world import Command
-from tests.support.builders.live_manager import ANN
+from tests.support.builders.engine import a_node
+from tests.support.builders.live_manager import ANN, NODE
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.auth.stack_limits_support import CI
 
@@ -157,6 +160,12 @@ class Project:
         with pytest.raises(StackdError) as raised:
             await attempt
         return raised.value.code
+
+
+async def register(project, number, machine="x86_64", hostname=""):
+    """Make a further node join, or describe itself anew."""
+    description = replace(project.view.node_statuses[NODE].description, hostname=hostname or f"host{number}", arch=machine)
+    await project.manager.submit(RegisterNode(id=f"node{number}", description=description, node=a_node(number)))
 
 
 async def pipeline(manager, settings="", **production):

@@ -1,29 +1,22 @@
 """A build waits for the images that it uses, and is for a platform that its service can run on."""
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control.builds import BUILD_ORDERS, PUSH_BUILD, BuildsRequest, PushBuildRequest
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RegisterNode, UpdateCluster
+from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.builds.builders import base_images_of, plan_builds
 from stackd.spec import build_order
-from tests.support.builders.engine import a_node
 from tests.support.builders.live_manager import ANN, NODE, play
-from tests.unit.manager.sources.builds_support import BUILDER, DEPLOYER, FILES, Project, image
+from tests.unit.manager.sources.builds_support import BUILDER, DEPLOYER, FILES, Project, image, register
 
 PAIR = {
     "shop/stack.yaml": "services: {base: {build: ./base}, web: {build: ./src}}",
     "shop/base/Dockerfile": "FROM scratch",
     "shop/src/Dockerfile": "FROM shop-base",
 }
-
-
-async def register(project, number, machine, hostname=""):
-    description = replace(project.view.node_statuses[NODE].description, hostname=hostname or f"host{number}", arch=machine)
-    await project.manager.submit(RegisterNode(id=f"node{number}", description=description, node=a_node(number)))
 
 
 async def run_next_job(project, content):
