@@ -152,7 +152,9 @@ class EmptyCluster:
 
 def without_secrets(stack: StackSpec) -> StackSpec:
     """Give a stack's encrypted secrets a stand-in value, so that it can be planned without a key."""
-    secrets = (replace(one, data=_CONTENT, encrypted="", from_variables=False) if one.encrypted else one for one in stack.secrets)
+    secrets = (
+        replace(one, data=_CONTENT, encrypted="", from_variables=False) if one.encrypted else one for one in stack.secrets
+    )
     return replace(stack, secrets=tuple(secrets), variable_files=())
 
 

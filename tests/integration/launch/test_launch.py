@@ -9,7 +9,9 @@ import pytest
 
 from tests.support.builders.sources import write
 from tests.support.hosts.laptop import laptop_with_servers
-from tests.support.stack_files.untidy_shop import COMPOSE, FILES, PRODUCTION
+from tests.support.images.applications import nginx_image
+from tests.support.stack_files.untidy_shop import COMPOSE, FILES
+from tests.support.stack_files.untidy_sites import HOME_FILES, SITES
 
 pytestmark = [
     pytest.mark.long,
@@ -21,7 +23,7 @@ ANSWERS = "--yes --token-file ~/token --env-file ~/live.env --answer web.keep:/a
 
 
 def create_shop(laptop, name="shop", files=FILES):
-    write(laptop.home, {"live.env": PRODUCTION})
+    write(laptop.home, HOME_FILES)
     laptop.create_repository(name, files)
 
 
@@ -29,12 +31,23 @@ def release(laptop, script, code=0):
     return laptop.run(f"{script} && git commit -qam change && git push -q && stackd sync shop --wait", code)
 
 
-def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_path):
+def build_fresh_clone(laptop):
+    """Build as a colleague would, who has only the repository. The laptop borrows the server's Docker."""
+    clone = "git clone -q $(git remote get-url origin) ~/clone && cd ~/clone"
+    engine = f"DOCKER_HOST={laptop.cluster[0].engine.url} DOCKER_BUILDKIT=0"
+    laptop.run(f"{clone} && export {engine} && docker-compose config -q && docker-compose build && docker inspect clone-web")
+
+
+@pytest.mark.needs("applications")
+@pytest.mark.parametrize("site", SITES.values(), ids=SITES)
+def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_path, site):
     with laptop_with_servers(tmp_path, 1) as laptop:
-        create_shop(laptop)
+        node = laptop.cluster[0]
+        node.load_image(nginx_image())
+        create_shop(laptop, files=site.files)
         before = laptop.run("docker-compose config")
         laptop.run("git commit -q --allow-empty -m 'Not pushed yet' && echo mine >notes && git add notes")
-        command = f"{laptop.launch_command()} {ANSWERS} --domain shop.test"
+        command = f"{laptop.launch_command()} --yes --token-file ~/token {site.options} --domain shop.test"
         said = laptop.run(command)
         for expected in ("Not pushed yet", "https://shop.test answers with status 200", "Not backed up yet: shop_db"):
             assert expected in said
@@ -43,6 +56,8 @@ def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_pa
         assert laptop.run("git status --short") == "A  notes\n"
         assert laptop.run("docker-compose config") == before
         laptop.run(f"curl -s -m 5 {laptop.addresses[0]}:5432", code=7)
+        assert {path: laptop.run(laptop.curl("shop.test", path)) for path in site.pages} == site.pages
+        build_fresh_clone(laptop)
 
         again = json.loads(laptop.run(f"{command} -o json 2>/dev/null"))
         assert (again["steps"], again["files"], again["urls"]) == ([], [], ["https://shop.test"])
@@ -51,18 +66,17 @@ def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_pa
         visits = f"until [ -e ~/end ]; do {laptop.curl('shop.test')}; echo; sleep 0.3; done >~/visits 2>&1"
         with laptop.start(visits):
             try:
-                release(laptop, "printf two >www/index.html")
-                release(laptop, "sed -i '1i if then' start.sh", code=6)
+                release(laptop, "printf two >$(git ls-files '*index.html')")
+                release(laptop, site.typo, code=6)
             finally:
                 (tmp_path / "end").touch()
         assert set((tmp_path / "visits").read_text().splitlines()) == {"one", "two"}
 
         build = laptop.run(laptop.curl("shop.test", "build"))
-        release(laptop, "sed -i 1d start.sh && EDITOR='sed -i s/live-/new-/' stackd secret edit .env.production.enc")
+        release(laptop, f"git revert -n HEAD && EDITOR='sed -i s/live-key/new-key/' stackd secret edit {site.encrypted}")
         assert laptop.run(laptop.curl("shop.test", "settings")) == "new-key db\n"
         assert laptop.run(laptop.curl("shop.test", "build")) == build
 
-        node = laptop.cluster[0]
         node.kill()
         node.engine.docker("kill", *node.engine.docker("ps", "-q").split())
         node.start()
