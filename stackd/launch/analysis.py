@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stackd.launch import lifecycle, mounts, proxies, routes, sharing, variables
+from stackd.launch import frameworks, lifecycle, mounts, proxies, routes, sharing, variables
 from stackd.launch.application import Application, Service
 from stackd.launch.findings import Finding, Findings
 
@@ -23,10 +23,13 @@ def analyze(application: Application, answers: Mapping[str, str]) -> list[Findin
     variables.supply_images(draft, findings)
     mounts.settle_mounts(draft, findings)
     sharing.propose_defaults(draft, findings)
-    for service in routes.serving_services(draft):
+    serving = routes.serving_services(draft)
+    for service in serving:
+        frameworks.trust_route(draft, service, findings)
         routes.choose_ready_path(draft, service, findings)
         sharing.settle_overlap(draft, service, findings)
     lifecycle.choose_restarts(draft, findings)
+    frameworks.review_migrations(draft, serving, findings)
     variables.review_values(draft, findings)
     return findings.items
 

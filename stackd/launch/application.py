@@ -53,6 +53,7 @@ class Service:
     build: Build | None
     mounts: list[MountDocument]
     routed_ports: set[int] = field(default_factory=set)
+    has_public_port: bool = False
     databases: list[str] = field(default_factory=list)
     """The folders in the container that are known to hold SQLite files."""
 
@@ -112,6 +113,14 @@ class Application:
         if mount.type != MountType.BIND or not is_relative(mount.source):
             return None
         return joined(self.file.folder, mount.source)
+
+    def start_script(self, service: Service) -> str:
+        """Return a service's command, with the committed scripts that it may run."""
+        if service.build is None:
+            return service.command
+        names = {posixpath.basename(word) for word in service.command.split()}
+        paths = [path for path in self.repository.files_in(service.build.context) if posixpath.basename(path) in names]
+        return "\n".join((service.command, *map(self.repository.text, paths)))
 
     def as_written(self, path: str) -> str:
         """Return a path of the repository as the source of a mount."""

@@ -50,7 +50,7 @@ def _hides_build(application: Application, service: Service, mount: MountDocumen
     steps = "\n".join(service.image.steps)
     if name in _DEPENDENCIES:
         return bool(_INSTALLS.search(steps))
-    start = _start_script(application, service)
+    start = application.start_script(service)
     if name in _ASSETS and _BUILDS_ASSETS.search(start):
         return False
     if re.search(rf"\b(cp|rsync) .*{re.escape(name)}", start):
@@ -60,14 +60,6 @@ def _hides_build(application: Application, service: Service, mount: MountDocumen
     if name in written_files.DATA_FOLDERS or not (name in _ASSETS or contains(target, service.image.workdir)):
         return False  # an image may also bring a data folder's first content
     return _image_has(application, service, service.build.context, target)
-
-
-def _start_script(application: Application, service: Service) -> str:
-    """Return a service's command, with the committed scripts that it may run."""
-    assert service.build is not None
-    names = {posixpath.basename(word) for word in service.command.split()}
-    paths = [path for path in application.repository.files_in(service.build.context) if posixpath.basename(path) in names]
-    return "\n".join((service.command, *map(application.repository.text, paths)))
 
 
 def _settle_volume(

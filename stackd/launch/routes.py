@@ -142,6 +142,8 @@ def close_ports(application: Application, findings: Findings) -> None:
             edit = service_edit(name, "x-stackd.omit.ports", [target], reason or "it stays private")
             text = f"close port {ports[0].published or target} of {name}: {reason or 'otherwise it is open to the internet'}"
             is_closed = findings.propose(f"{name}.close:{target}", text, edit, default=bool(reason))
+            if not is_closed:
+                service.has_public_port = True
             clashing = [port.published for port in ports if port.published in _PROXY_PORTS]
             if clashing and not is_closed and any(other.routed_ports for other in application.services.values()):
                 text = f"{name} publishes port {clashing[0]}, which the cluster's proxy needs. Give it a route, or close it."
@@ -188,6 +190,11 @@ def choose_ready_path(application: Application, service: Service, findings: Find
     if not port and _HTTP_SERVER.search(service.command) and "unix:" not in service.command:
         port = _http_port(service)
     if not port:
+        text = (
+            f"{service.name} isn't known to speak HTTP, so a version that starts but answers with errors gets visitors "
+            "until its release fails. To prevent that, let its `healthcheck` request a real page"
+        )
+        findings.note(f"{service.name}.unchecked", text)
         return
     path = "/"
     if checked and checked[2] and checked_port == port:

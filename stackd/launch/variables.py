@@ -50,6 +50,7 @@ def review_values(application: Application, findings: Findings) -> None:
         values.update((name, value) for name, value in service.document.environment.items() if value)
     for path in application.own_files:
         values.update(env_files.values_in(application.repository.read(path) or b"").items())
+    values = {(name, value) for name, value in values if value != "null"}  # Laravel's word for an unused setting
     passwords = [(name, word) for name, value in values if not PLACEHOLDER.search(value) for word in passwords_in(name, value)]
     for path, text in application.examples.items():
         if names := sorted({name for name, password in passwords if _has_value(text, password)}):

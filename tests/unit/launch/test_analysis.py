@@ -314,3 +314,25 @@ def test_deployed_program_that_may_run_twice_does_so_whatever_its_defaults_were(
     stack = launch.deploy({".stackd.yaml": files.settings_text(settings, FILE, "production", is_deployed=True)})
     assert stack["web"].settings.update.order == "start-first"
     assert ("defaults" in launch.findings) == ("1.3" not in line)
+
+
+@pytest.mark.parametrize(
+    ("keys", "answers", "expected"),
+    [
+        ({}, {}, ("FORWARDED_ALLOW_IPS=*",)),
+        ({"ports": ["8000:8000"]}, {"web.close:8000": "no"}, ()),
+        ({"environment": {"FORWARDED_ALLOW_IPS": "10.0.0.1"}}, {}, ("FORWARDED_ALLOW_IPS=10.0.0.1",)),
+    ],
+)
+def test_python_server_trusts_the_route_if_nothing_else_reaches_it(keys, answers, expected):
+    launch = Launch({"web": WEB | {"command": "./start"} | keys}, {"start": "exec gunicorn shop"}, answers)
+    assert launch.deploy()["web"].task.container.env == expected
+
+
+def test_php_application_is_told_what_its_first_page_hides():
+    services = {"web": {"image": "nginx", "ports": ["80:80"], "depends_on": ["app"]}, "app": {"build": ".", "command": "./go"}}
+    findings = Launch(services, {"artisan": ""}).findings
+    assert {"app.links", "app.unchecked"} <= findings.keys()
+    assert "`stackd exec shop_app php artisan migrate --force`" in findings["migrations"].text
+    more = {"artisan": "", "go": "php artisan migrate && php-fpm", "bootstrap/app.php": "trustProxies(at: '*')"}
+    assert not {"app.links", "migrations"} & Launch(services, more).findings.keys()
