@@ -1,4 +1,4 @@
-"""Untidy applications that differ in their habits. Each serves `/`, `/settings`, `/build` and `/uploads` from a service `web`."""
+"""Untidy applications of three kinds. Each serves `/`, `/settings`, `/build` and `/uploads` from a service `web`."""
 
 from typing import NamedTuple
 
