@@ -36,7 +36,7 @@ from tests.support.hosts.namespaces import PATH, Host, Network, network_of_hosts
 from tests.support.images.archives import busybox_image, docker_archive
 
 IMAGE = "localhost/web:1"
-PAGES = "mkdir /www; echo Version $RELEASE > /www/index.html; cat /proc/sys/kernel/random/uuid > /www/id"
+PAGES = "mkdir /www; cd /www; echo Version $RELEASE | tee app-$RELEASE.js > index.html; cat /proc/sys/kernel/random/uuid > id"
 PROGRAM = ["/bin/sh", "-c", f"trap exit TERM; {PAGES}; sleep 1; httpd -f -p 8000 -h /www & wait"]
 BROKEN_PROGRAM = ["/bin/sh", "-c", "exit 1"]
 CHECK = "wget -qO- http://127.0.0.1:8000/"
@@ -50,7 +50,18 @@ TIMEOUT_SECONDS = 300
 FAILED_EXIT_CODE = 5
 DATA = {"volumes": ["data:/data"]}
 
-PARTS = ("create", "release-10", "fast-release", "release-3", "crash", "usual", "usual-data", "rollback", "application")
+PARTS = (
+    "create",
+    "release-10",
+    "fast-release",
+    "release-3",
+    "crash",
+    "usual",
+    "pages",
+    "usual-data",
+    "rollback",
+    "application",
+)
 REPLICA_PARTS = {"create", "release-10", "fast-release", "release-3", "crash"}
 
 CLIENT = """
@@ -77,8 +88,9 @@ TARGETS = {
     ("usual_data_wait", "compose"): 2.0,
     ("rollback_answers", "compose"): 1.0,
     ("application_all_tiers", "compose"): 1.5,
+    ("application_only_new", "compose"): 1.1,
 }
-USUAL_EXTRA_SECONDS = 3.5
+USUAL_EXTRA_SECONDS = 0.5
 """The target for how much later than with Compose the usual service's new version answers."""
 
 _versions = map(str, itertools.count(1))
@@ -89,6 +101,11 @@ class Stackd(NamedTuple):
 
     defaults: str = "1.3"
     tree: Path | None = None
+
+    @property
+    def has_ready_key(self) -> bool:
+        """Return True if this version knows `x-stackd.ready`, which `stackd launch` writes."""
+        return '"ready":' in ((self.tree or PROJECT) / "schemas/stack.schema.json").read_text()
 
 
 class Shop:
@@ -124,7 +141,10 @@ def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker:
             _measure_replicas(samples, node, Shop(home, stackd.defaults, {"ports": [f"{PORT}:8000"]}))
         _stackd(node, "node", "update", "--entry", "on", "self")
         site = Site(node.host_of, 80)
-        shop = Shop(home, stackd.defaults, {"x-stackd": {"route": {"host": SITE, "port": 8000, "tls": "off"}}})
+        extension: dict[str, Any] = {"route": {"host": SITE, "port": 8000, "tls": "off"}}
+        if stackd.has_ready_key:
+            extension["ready"] = "/"
+        shop = Shop(home, stackd.defaults, {"x-stackd": extension})
         apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
         _measure_usual(samples, site, shop, apply)
         if "rollback" in samples.parts:
@@ -286,14 +306,15 @@ def _release_sizes(samples: Samples) -> list[int]:
 
 
 def _measure_usual(samples: Samples, site: Site, shop: Shop, deploy: Callable[[], None]) -> None:
-    """Release one replica without a health check or update settings: first without data, then with a volume."""
-    for part, keys in (("usual", {}), ("usual-data", DATA)):
+    """Release one replica without a health check or update settings: under requests, under page views, and with a volume."""
+    for part, keys in (("usual", {}), ("pages", {}), ("usual-data", DATA)):
         if part not in samples.parts:
             continue
         shop.write(keys)
         deploy()
+        visited = site._replace(has_script=part == "pages")
         for _ in samples.rounds:
-            with samples.timing_release(part.replace("-", "_"), site, shop.write(keys)):
+            with samples.timing_release(part.replace("-", "_"), visited, shop.write(keys)):
                 deploy()
 
 
@@ -416,7 +437,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd, except for the application")
-    parser.add_argument("--base-defaults", default="1.2", help="its `defaults` line (default: %(default)s)")
+    parser.add_argument("--base-defaults", default="1.3", help="its `defaults` line (default: %(default)s)")
     options = parser.parse_args(arguments)
     if missing := {program for name in options.systems for program in SYSTEMS[name][1] if not shutil.which(program, path=PATH)}:
         parser.error(f"not installed: {', '.join(sorted(missing))}")

@@ -25,13 +25,17 @@ POLL_SECONDS = 0.1
 
 
 class ExampleApplication:
-    """A copy of the example in `folder`. Its route is plain HTTP, so that both systems serve the same requests."""
+    """A copy of the example in `folder`, with the requests that `stackd launch` would declare.
+
+    Its route is plain HTTP, so that both systems serve the same requests.
+    """
 
     def __init__(self, home: Path, load_image: Callable[[bytes], object]) -> None:
         self.folder = shutil.copytree(EXAMPLE, home / "documents")
         self._load_image = load_image
         self._secret_key = secrets.token_hex(16)
-        self.edit("route: ${DOMAIN:?}:80", f'route: {{host: {SITE}, port: 80, tls: "off"}}')
+        self.edit("route: ${DOMAIN:?}:80", f'route: {{host: {SITE}, port: 80, tls: "off"}}\n      ready: /')
+        self.edit("volumes: {shared:", "ready: {path: /, port: 8000}\n      volumes: {shared:")
 
     def edit(self, old: str, new: str) -> None:
         file = self.folder / "compose.yaml"

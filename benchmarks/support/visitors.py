@@ -17,6 +17,7 @@ from tests.support.hosts.namespaces import Host
 
 SITE = "shop.test"
 PATIENCE_SECONDS = 30
+ROUND_TRIP_SECONDS = 0.05
 
 
 class Visit(NamedTuple):
@@ -32,23 +33,33 @@ class Visit(NamedTuple):
 
 
 class Site(NamedTuple):
-    """A web site whose page says `Version NUMBER`, and the rate of its visitors."""
+    """A web site whose page says `Version NUMBER`, and the rate of its visitors.
+
+    With `has_script`, a visit is a page view: it also loads the script that only the page's version has.
+    """
 
     host: Host
     port: int
     per_second: int = 20
+    has_script: bool = False
 
     def visit(self) -> Visit:
-        """Send one request. The calling thread must be in the host's network namespace."""
+        """Visit the site once. The calling thread must be in the host's network namespace."""
         sent = time.monotonic()
-        version = ""
+        version = self._get_version("/")
+        if version and self.has_script:
+            time.sleep(ROUND_TRIP_SECONDS)
+            version = self._get_version(f"/app-{version}.js")
+        return Visit(sent, time.monotonic(), version)
+
+    def _get_version(self, path: str) -> str:
         connection = http.client.HTTPConnection(self.host.address, self.port, timeout=PATIENCE_SECONDS)
         with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
-            connection.request("GET", "/", headers={"Host": SITE})
+            connection.request("GET", path, headers={"Host": SITE})
             response = connection.getresponse()
             if response.status == http.client.OK and (found := re.search(r"Version (\d+)", response.read().decode())):
-                version = found[1]
-        return Visit(sent, time.monotonic(), version)
+                return found[1]
+        return ""
 
     def wait_until_served(self) -> None:
         self.host.call(lambda: wait_until(lambda: self.visit().is_served, PATIENCE_SECONDS, "the site does not respond"))
