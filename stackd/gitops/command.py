@@ -25,8 +25,8 @@ from stackd.util.subprocesses import reap
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
 """Maximum output of one git command, enough to list a tree of several hundred thousand files."""
 
-_INHERITED = ("PATH", "SSH_AUTH_SOCK", "GIT_ASKPASS", "TMPDIR")
-_PROXIES = ("http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY", "no_proxy", "NO_PROXY")
+_INHERITED = ("PATH", "SSH_AUTH_SOCK", "GIT_ASKPASS", "TMPDIR", "no_proxy", "NO_PROXY")
+PROXY_VARIABLES = ("http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY")
 _CERTIFICATES = {
     "GIT_SSL_CAINFO": "SSL_CERT_FILE",
     "GIT_SSL_CAPATH": "SSL_CERT_DIR",
@@ -52,7 +52,7 @@ class GitCommand:
         self._credentials = credentials
         self._credential_files: CredentialFiles | None = None
         self._timeout_seconds = timeout_seconds
-        self._environment = _environment(home, os.environ)
+        self._environment = git_environment(home, os.environ)
 
     def configure(self) -> None:
         """Write `.gitconfig` in git's private home directory, and keep the credential files that it refers to open until
@@ -189,9 +189,9 @@ def printable(text: str) -> str:
     return "".join(character if character.isprintable() else "?" for character in text)
 
 
-def _environment(home: Path, environ: Mapping[str, str]) -> dict[str, str]:
+def git_environment(home: Path, environ: Mapping[str, str]) -> dict[str, str]:
     """Return the minimal environment for git. ssh uses the keys and known hosts of the daemon's user."""
-    passed = {name: environ[name] for name in (*_INHERITED, *_PROXIES) if name in environ}
+    passed = {name: environ[name] for name in (*_INHERITED, *PROXY_VARIABLES) if name in environ}
     for name, fallback in _CERTIFICATES.items():
         if value := environ.get(name) or environ.get(fallback):
             passed[name] = value

@@ -125,6 +125,11 @@ def _credentials_error(message: str, hint: str) -> StackdError:
     return StackdError("source.credentials.bad", message, hint=hint)
 
 
+def token_user(credentials: Credentials, remote: Remote) -> str:
+    """Return the user name that is sent with the token."""
+    return credentials.user or urlsplit(remote.url).username or DEFAULT_TOKEN_USER
+
+
 class CredentialFiles:
     """Hands a repository's ssh key, token or CA certificate to git without writing it to disk. Holds the in-memory files
     (memfds) and the git and ssh settings that point to them, until `close` is called.
@@ -146,7 +151,7 @@ class CredentialFiles:
             )
         if credentials.token:
             parts = urlsplit(remote.url)
-            user = credentials.user or parts.username or DEFAULT_TOKEN_USER
+            user = token_user(credentials, remote)
             helper_output = self._file(f"username={user}\npassword={credentials.token}\n")
             origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"  # never send the token to a redirect target
             self.settings += (

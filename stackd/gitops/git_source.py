@@ -1,12 +1,13 @@
 """Reads stacks from a git repository: polls a ref at an interval and reads its commit without a checkout.
 
-A poll costs one round trip (`ls-remote`), and a commit is fetched only once, when the ref moves. A failure changes nothing: an
+A poll only asks for the ref's commit, and a commit is fetched only once, when the ref moves. A failure changes nothing: an
 unreachable repository or a missing ref is an error, and is never taken to mean that all stacks were deleted.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import posixpath
 import re
 import time
@@ -21,12 +22,14 @@ from stackd.base.time import SECOND, Duration
 from stackd.gitops.ancestry import CommitGraph, descends_from
 from stackd.gitops.build_contexts import changed_code
 from stackd.gitops.cluster_file import with_cluster_file
+from stackd.gitops.command import git_environment
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, BlobReader, Commit, TreeEntry
 from stackd.gitops.git_merge import MergingMirror
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker, MountStore
 from stackd.gitops.reader import StackReader
+from stackd.gitops.ref_check import RefCheck
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
 from stackd.gitops.snapshot import ChangedCode, Preview, ReadResult, SourceSnapshot, StacksOf
@@ -92,6 +95,9 @@ class GitSource:
         self._root_name = posixpath.basename(self._path) or remote.name
         self._repository_name = remote.name
         self._git = MergingMirror(home, remote, credentials)
+        self._ref_check = RefCheck(remote, credentials, git_environment(home, os.environ))
+        self._refs: dict[str, str] = {}
+        """The refs that git has listed last, unless it has failed since."""
         self._new_reader = partial(StackReader, environment, new_names=new_names)
         self._reader = self._new_reader(named_environment=named_environment)
         self._other_readers: dict[NamedEnvironment, tuple[StackReader, MountPacker | None]] = {}
@@ -158,7 +164,7 @@ class GitSource:
         if _COMMIT_ID.fullmatch(ref):
             return ref, ref
         names = ["HEAD"] if not ref else [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}"]
-        refs = await self._git.remote_refs(*names, *(f"{name}^{{}}" for name in names))
+        refs = await self._list_refs(names)
         for name in names:
             if name in refs:
                 return name, refs.get(f"{name}^{{}}", refs[name])
@@ -168,6 +174,14 @@ class GitSource:
         raise StackdError(
             "source.ref.missing", message, hint="push the ref, or use another one (a commit requires its full ID)"
         )
+
+    async def _list_refs(self, names: Sequence[str]) -> dict[str, str]:
+        known = self._refs
+        if await self._ref_check.confirms(names, known):
+            return known
+        self._refs = {}
+        self._refs = await self._git.remote_refs(*names, *(f"{name}^{{}}" for name in names))
+        return self._refs
 
     async def _fetch_snapshot(self, wanted: str, commit: str) -> SourceSnapshot:
         if self._failures == FAILURES_PER_MIRROR:
